@@ -1,6 +1,6 @@
 """The host's part in the time of day: time zones, and the time that a node reports."""
 
-import os
+import warnings
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import cache
@@ -25,9 +25,9 @@ _QUARTERS = (END_S - FIRST_S) // QUARTER_S
 # A day has this many quarters of an hour. No zone changes its offset twice in one day.
 _QUARTERS_PER_DAY = 96
 _PERIOD_MAX = 0xFFFF
-# The start of Unix time. Dates are computed as offsets from it, because `fromtimestamp` fails for
-# times after 2038 on a 32-bit host.
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# Dates are offsets from this one, because `fromtimestamp` fails after 2038 on a 32-bit host.
+_FIRST = datetime.fromtimestamp(FIRST_S, UTC)
+_QUARTER = timedelta(seconds=QUARTER_S)
 
 
 class NodeTime(NamedTuple):
@@ -88,15 +88,15 @@ def zone_named(name: str) -> ZoneInfo | None:
 
 
 def host_zone_name() -> str:
-    """Return the IANA name of the host's time zone, or "" if it has none, as on Windows."""
-    name = os.environ.get("TZ") or os.path.realpath("/etc/localtime")
-    # Reduce a path like ":/usr/share/zoneinfo/Europe/Berlin" to "Europe/Berlin".
-    _, _, name = name.removeprefix(":").rpartition("zoneinfo/")
+    """Return the IANA name of the host's time zone, or "" if it has none."""
+    import tzlocal
+
     try:
-        zone_named(name)  # Only checks that such a zone exists.
-    except ConfigError:
+        # tzlocal warns if it guesses, or if the zone contradicts the host's clock.
+        with warnings.catch_warnings(action="error", category=UserWarning):
+            return ZoneInfo(str(tzlocal.reload_localzone())).key
+    except (LookupError, ValueError, OSError, UserWarning):
         return ""
-    return name
 
 
 @cache
@@ -111,14 +111,10 @@ def encode_zone(name: str) -> bytes:
     zone = zone_named(name)
 
     def offset_at(quarter: int) -> int:
-        """Return the zone's offset from UTC, in quarter hours.
-
-        `quarter` is the time at which the offset applies, in quarter hours since FIRST_S.
-        """
-        unix_s = FIRST_S + QUARTER_S * quarter
-        offset = (_EPOCH + timedelta(seconds=unix_s)).astimezone(zone).utcoffset()
+        """Return the zone's offset from UTC at `quarter` since FIRST_S, both in quarter hours."""
+        offset = (_FIRST + quarter * _QUARTER).astimezone(zone).utcoffset()
         assert offset is not None
-        return int(offset.total_seconds()) // QUARTER_S
+        return offset // _QUARTER
 
     encoded = b""
     period_start = 0

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 from zoneinfo import ZoneInfo
 
 import pytest
+import tzlocal
 
 from raftnow.client.config.cluster_config import ClusterConfig, ClusterError
 from raftnow.client.config.time_of_day import encode_zone, host_zone_name
@@ -60,6 +61,24 @@ def test_new_cluster_has_the_zone_of_the_host_even_if_that_has_no_name(host_in_b
     time.tzset()
     assert host_zone_name() == ""
     assert encode_zone.__wrapped__("") == encode_zone("Europe/Berlin")
+
+
+def test_zone_of_the_host_is_the_one_that_tzlocal_finds(monkeypatch):
+    """On Windows, only the registry has it."""
+    monkeypatch.setattr(tzlocal, "reload_localzone", lambda: ZoneInfo("Asia/Tokyo"))
+
+    assert host_zone_name() == "Asia/Tokyo"
+
+
+def test_zone_that_contradicts_the_clock_of_the_host_is_not_used(monkeypatch):
+    def find_stale_zone():
+        zone = ZoneInfo("Asia/Tokyo")
+        tzlocal.utils.assert_tz_offset(zone, error=False)
+        return zone
+
+    monkeypatch.setattr(tzlocal, "reload_localzone", find_stale_zone)
+
+    assert host_zone_name() == ""
 
 
 def test_zone_of_a_windows_host_is_right_after_2038(host_in_berlin):

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 
+import truststore
 from mpremote import mip
 
 from raftnow.client.errors import UserError
@@ -129,7 +130,7 @@ def _download(package: str, index: str | None) -> dict[str, bytes]:
         command=["install"], packages=[package], index=index, target=modules.LIB, mpy=False
     )
     try:
-        with _socket_timeout(), contextlib.redirect_stdout(io.StringIO()):
+        with _network_defaults(), contextlib.redirect_stdout(io.StringIO()):
             mip.do_mip(state, arguments)
             if board.hashed:
                 mip.do_mip(state, arguments)
@@ -180,11 +181,13 @@ def _advice(error: Exception) -> str:
 
 
 @contextlib.contextmanager
-def _socket_timeout() -> Iterator[None]:
-    """Keep `mip`, which has no timeout, from waiting forever for an unresponsive server."""
+def _network_defaults() -> Iterator[None]:
+    """Give `mip` a timeout and the operating system's certificates. It has no option for either."""
     previous = socket.getdefaulttimeout()
     socket.setdefaulttimeout(TIMEOUT_S)
+    truststore.inject_into_ssl()
     try:
         yield
     finally:
+        truststore.extract_from_ssl()
         socket.setdefaulttimeout(previous)

@@ -6,11 +6,13 @@ import http.server
 import json
 import shlex
 import socket
+import ssl
 import threading
 import urllib.request
 from pathlib import Path
 
 import pytest
+import truststore
 
 from raftnow.client.errors import UserError
 from raftnow.tools.app import libraries, modules
@@ -120,6 +122,18 @@ def test_command_that_the_check_suggests_fetches_the_driver_and_its_dependencies
     assert str(Path("clock/lib/ssd1306.py")) in output
     found = [module.name for module in modules.find(Path("clock"))]
     assert found == ["clock", "bus/__init__", "ssd1306"]
+
+
+def test_download_trusts_the_certificates_of_the_operating_system(index, monkeypatch):
+    contexts = []
+    monkeypatch.setattr(
+        libraries.mip, "do_mip", lambda *_: contexts.append(ssl.create_default_context())
+    )
+
+    output_of("app", "add", "ssd1306", "--app", "clock", "--index", index, code=1)
+
+    assert [type(context) for context in contexts] == [truststore.SSLContext]
+    assert type(ssl.create_default_context()) is not truststore.SSLContext
 
 
 def test_app_is_the_current_folder_by_default_and_adding_again_changes_nothing(index, monkeypatch):

@@ -4,10 +4,10 @@ import io
 import logging
 import socket
 import ssl
-import sys
 from urllib.error import HTTPError, URLError
 
 import pytest
+import truststore
 
 from raftnow.tools.image import ImageError, firmware, images, partitions
 from tests.rigs.virtual.image import STOCK
@@ -34,7 +34,9 @@ def network(monkeypatch, tmp_path):
     """A fake network, as {URL: bytes or OSError}, with an empty cache."""
     responses = {}
 
-    def urlopen(url, timeout):
+    def urlopen(url, timeout, context):
+        assert type(context) is truststore.SSLContext
+        assert context.check_hostname
         response = responses.get(url, OSError("no such host"))
         if isinstance(response, OSError):
             raise response
@@ -72,17 +74,15 @@ UNTRUSTED = URLError(ssl.SSLCertVerificationError(1, "[SSL: CERTIFICATE_VERIFY_F
 
 
 @pytest.mark.parametrize(
-    ("response", "platform", "advice"),
+    ("response", "advice"),
     [
-        (UNTRUSTED, "darwin", "no issuer.*open 'Install Certificates.command'"),
-        (UNTRUSTED, "linux", "no issuer.*root certificates"),
-        (HTTPError("", 403, "Forbidden", {}, None), "linux", "403.*another network"),
-        (b"a login page", "linux", "checksum.*another network"),
+        (UNTRUSTED, "no issuer.*another network"),
+        (HTTPError("", 403, "Forbidden", {}, None), "403.*another network"),
+        (b"a login page", "checksum.*another network"),
     ],
 )
-def test_advice_suits_the_failure_of_a_download(network, monkeypatch, response, platform, advice):
+def test_advice_suits_the_failure_of_a_download(network, response, advice):
     network[images.URL + IMAGE.name] = response
-    monkeypatch.setattr(sys, "platform", platform)
 
     with pytest.raises(ImageError, match=advice):
         images.get(ESP32)
