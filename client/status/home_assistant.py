@@ -1,12 +1,11 @@
 """The status of the MQTT gateway: which node is active, or why none is."""
 
-from datetime import timedelta
 from typing import NamedTuple, TypedDict
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.status.query import Query
 from raftnow.client.text.advice import command_line
-from raftnow.client.text.printing import node_label
+from raftnow.client.text.printing import duration_text, node_label
 from raftnow.firmware.home_assistant.gateway_appointer import (
     ACTIVE,
     CONNECTING,
@@ -163,5 +162,5 @@ def format_active(details: GatewayStatus, name: str | None = None) -> str:
     label = node_label(details["active"], name)
     broker = details["broker"]
     channel = details["channel"]
-    since = timedelta(seconds=details["since_s"] or 0)
+    since = duration_text(details["since_s"] or 0)
     return f"{label} is the gateway to {broker}, on channel {channel}, for {since}"

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from raftnow.client.text.printing import shell_words
+from raftnow.client.text.printing import duration_text, shell_words, table
 from raftnow.tools.flasher.reporter import ConsoleReporter
 
 
@@ -39,3 +39,18 @@ def test_flasher_prints_text_that_looks_like_markup_as_it_is(monkeypatch, capsys
     printed = capsys.readouterr().err
     assert line in printed
     assert port in printed
+
+
+def test_table_aligns_its_columns_and_ends_no_line_with_a_space():
+    rows = [("node", "role"), ("1", "follower"), ("12", "")]
+
+    assert table(rows) == ["node  role", "1     follower", "12"]
+    assert table(rows, str.rjust) == ["node      role", "   1  follower", "  12"]
+    assert table([]) == []
+
+
+@pytest.mark.parametrize(
+    "seconds, text", [(0, "0:00:00"), (89.6, "0:01:30"), (51 * 3600, "2 days, 3:00:00")]
+)
+def test_duration_is_rounded_to_the_second(seconds, text):
+    assert duration_text(seconds) == text

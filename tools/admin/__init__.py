@@ -16,7 +16,6 @@ node_time.py        asks the nodes for the time of day
 saved_time.py       carries the time of day over a restart of all nodes
 """
 
-from collections.abc import Iterator, Sequence
 from typing import TypedDict
 
 
@@ -25,11 +24,3 @@ class Problem(TypedDict):
 
     message: str
     hint: str
-
-
-def table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    """Format `rows` as lines with right-aligned columns."""
-    widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
-    for row in rows:
-        cells = [cell.rjust(width) for width, cell in zip(widths, row, strict=True)]
-        yield "  ".join(cells).rstrip()

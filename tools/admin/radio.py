@@ -11,14 +11,13 @@ from raftnow.client.operations.members import current_members
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.client.status.counters import Neighbour
-from raftnow.client.text.printing import node_label
+from raftnow.client.text.printing import node_label, table
 from raftnow.firmware.config.values import FARTHEST
 from raftnow.firmware.frame_types import RELAY_REQUEST
 from raftnow.firmware.node import neighbours
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.services.channels import SCAN_MS
 from raftnow.raft.wire.message import STALE
-from raftnow.tools.admin import table
 from raftnow.tools.admin.health_probe import may_be_offline
 from raftnow.tools.rates import MBITS, RATES
 
@@ -276,7 +275,7 @@ def lines(report: Report) -> Iterator[str]:
             _format_cell(quality.get((sender, to)), sender == to) for sender in report["nodes"]
         ]
         rows.append(["received by " + label(to), *cells])
-    yield from table(rows)
+    yield from table(rows, str.rjust)
     yield ""
 
     for far, via in report["relays"]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from statistics import quantiles
 
 import raftnow
+from raftnow.client.text.printing import table
 from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Metric, ids
 from raftnow.tools.selftest.speed import Latencies
 
@@ -87,9 +88,9 @@ def lines(results: Results) -> Iterator[str]:
     for check in results.failures:
         yield from ("", f"Evidence against '{check.guarantee}':")
         yield from (f"  {line}" for line in check.evidence.splitlines())
-    yield from ("", *_columns([_cells(check) for check in results.checks]))
+    yield from ("", *table([_cells(check) for check in results.checks]))
     if results.rows:
-        yield from ("", *_columns([_HEADINGS, *results.rows]))
+        yield from ("", *table([_HEADINGS, *results.rows]))
     if results.remarks:
         yield from ("", *(f"! {remark}" for remark in results.remarks))
     yield from ("", results.conclusion)
@@ -101,8 +102,8 @@ def markdown(results: Results) -> str:
     parts = [
         "# raftnow self-test" + (_VIRTUAL if results.is_virtual else ""),
         f"**{results.conclusion}**",
-        _table(("check", "seen"), [_cells(check) for check in results.checks]),
-        _table(_HEADINGS, results.rows),
+        _markdown_table(("check", "seen"), [_cells(check) for check in results.checks]),
+        _markdown_table(_HEADINGS, results.rows),
         "The model is a simulation of the same number of plain ESP32s, at the first board's clock"
         " speeds and without frame loss. A measurement that differs from the model does not fail"
         " the test.",
@@ -112,7 +113,9 @@ def markdown(results: Results) -> str:
         measured, model = ([*each.leader, *each.follower] for each in results.latencies)
         plot = "\n".join(histogram(measured, model))
         parts.append(_folded("Latency of writes", f"```text\n{plot}\n```"))
-    parts += [_folded(title, _table(_HEADINGS, rows)) for title, rows in results.details.items()]
+    parts += [
+        _folded(title, _markdown_table(_HEADINGS, rows)) for title, rows in results.details.items()
+    ]
     return "\n\n".join(parts) + "\n"
 
 
@@ -147,12 +150,7 @@ def _cells(check: Check) -> tuple[str, str]:
     return f"{_MARKS[check.result]} {check.guarantee}", summary
 
 
-def _columns(rows: Sequence[Sequence[str]]) -> list[str]:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-
-
-def _table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+def _markdown_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     cells = [headings, ("---",) * len(headings), *rows]
     return "\n".join(f"| {' | '.join(row)} |" for row in cells)
 

@@ -5,7 +5,6 @@ the monitor repeats one.
 """
 
 from collections.abc import Iterator
-from datetime import timedelta
 from typing import NamedTuple
 
 from raftnow.client.config.cluster_config import ClusterConfig
@@ -13,7 +12,7 @@ from raftnow.client.connection.link import Link
 from raftnow.client.observer.state.model import Model, NeighbourTable
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.protocol import queries
-from raftnow.client.text.printing import node_label
+from raftnow.client.text.printing import duration_text, node_label
 from raftnow.raft.wire.message import STALE
 from raftnow.tools.admin.history.database import Fact, Writer
 from raftnow.tools.admin.status.report import Report
@@ -156,6 +155,6 @@ class EventFinder:
         # A node that keeps running begins new epochs too. The share allows for its clock's drift.
         noted_ago_ms = at_ms - self._file.facts.get(subject, Fact()).at_ms
         has_started = 1000 * node.uptime_s < 0.99 * noted_ago_ms
-        ago = f" {timedelta(seconds=node.uptime_s)} ago" if node.uptime_s > _LATE_S else ""
+        ago = f" {duration_text(node.uptime_s)} ago" if node.uptime_s > _LATE_S else ""
         text = f"{label} has started{ago}" if has_started else ""
         yield Observation(subject, f"{self._id}/{node.incarnation}/{node.epoch}", "node", text)

@@ -5,10 +5,10 @@ import csv
 import json
 import sys
 from collections.abc import Iterable, Sequence
-from datetime import timedelta, tzinfo
+from datetime import tzinfo
 from itertools import groupby
 
-from raftnow.client.text.printing import echo, printable, without_formula
+from raftnow.client.text.printing import duration_text, echo, printable, without_formula
 from raftnow.client.text.store_text import Key, Value, key_label, to_json, value_text
 from raftnow.tools.admin.history.queries import GAP, SKIP, VALUE, Row
 from raftnow.tools.admin.history.times import iso_time, local
@@ -20,7 +20,7 @@ def _text(row: Row) -> str:
     if row.kind == VALUE:
         return f"{key_label(row.key)} = {value_text(row.value)}"
     if row.kind == GAP:
-        return f"no data for {timedelta(seconds=max(1, round(row.gap_ms / 1000)))}"
+        return f"no data for {duration_text(max(1, row.gap_ms / 1000))}"
     return "changes may be missing before this" if row.kind == SKIP else printable(str(row.value))
 
 

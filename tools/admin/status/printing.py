@@ -1,13 +1,11 @@
 """Formats the report of `status.collect` as text."""
 
 from collections.abc import Iterator
-from datetime import timedelta
 
 from raftnow.client.observer.state.node_state import APP_ERROR
 from raftnow.client.status import home_assistant
 from raftnow.client.text.advice import command_line
-from raftnow.client.text.printing import node_label, printable
-from raftnow.tools.admin import table
+from raftnow.client.text.printing import duration_text, node_label, printable, table
 from raftnow.tools.admin.health_probe import unchecked_text
 from raftnow.tools.admin.hidden_keys import NO_ENTRY
 from raftnow.tools.admin.node_time import KnownTime, UnknownTime
@@ -67,7 +65,7 @@ def lines(status: Report) -> Iterator[str]:
         yield ""
         rows = [_cells(node, status["nodes"]) for node in status["nodes"]]
         headings = list(rows[0])
-        yield from table([headings, *(list(row.values()) for row in rows)])
+        yield from table([headings, *(list(row.values()) for row in rows)], str.rjust)
 
     if status["locks"] or status["ephemeral_keys"]:
         yield ""
@@ -117,19 +115,19 @@ def time_line(node_time: KnownTime | UnknownTime, names: dict[int, str]) -> str:
     elif source == "app":
         node_id = node_time["node"] or 0
         source = "the app of " + node_label(node_id, names.get(node_id))
-    age = timedelta(seconds=round(node_time["age_s"]))
+    age = duration_text(node_time["age_s"])
     text = f"the time is {node_time['local']}, set by {source} {age} ago"
 
     difference_s = abs(node_time["ahead_s"])
     if difference_s > CLOCK_TOLERANCE_S:
         side = "ahead of" if node_time["ahead_s"] > 0 else "behind"
-        text += f", and {timedelta(seconds=difference_s)} {side} this host's"
+        text += f", and {duration_text(difference_s)} {side} this host's"
     return text
 
 
 def _cells(node: Node, nodes: list[Node]) -> dict[str, str]:
     """Return the table's row for `node`, as {column heading: cell}."""
-    uptime = None if node.uptime_s is None else timedelta(seconds=node.uptime_s)
+    uptime = None if node.uptime_s is None else duration_text(node.uptime_s)
     last_seen_s = None if node.last_seen_ms is None else node.last_seen_ms / 1000
     cells = {
         "node": f"{node.id} {node.label}" if node.name else str(node.id),

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterable, Iterator
 
 from raftnow.client.config.cluster_config import NODE, ClusterConfig
+from raftnow.client.text.printing import table
 from raftnow.client.usb.port_record import Port
 from raftnow.tools.admin.hidden_keys import ALL_KEYS, Entries, entries_in
 from raftnow.tools.flasher import Reporter
@@ -95,14 +96,12 @@ def _losses_of(rows: Iterable[BoardPlan]) -> set[tuple[str, Loss]]:
     return {(row.board.mac, loss) for row in rows for loss in row.losses}
 
 
-def _table(rows: list[BoardPlan], cluster: ClusterConfig) -> Iterator[str]:
+def _table(rows: list[BoardPlan], cluster: ClusterConfig) -> list[str]:
     lines: list[tuple[str, ...]] = [_HEADINGS]
     for row in rows:
         losses = ", ".join(loss.value for loss in row.losses) or "nothing"
         lines.append((row.board.port.name, _describe(row, cluster), _action(row), losses))
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for cells in lines:
-        yield "  ".join(map(str.ljust, cells, widths)).rstrip()
+    return table(lines)
 
 
 def _describe(row: BoardPlan, cluster: ClusterConfig) -> str:
