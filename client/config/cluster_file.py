@@ -8,9 +8,6 @@ import tomllib
 from collections.abc import Container, Mapping
 from typing import Any
 
-import tomlkit
-from tomlkit.items import Table
-
 from raftnow.client.config import cluster_schema
 
 VERSION = 2
@@ -119,6 +116,8 @@ def text_of(values: dict[str, Any], old_text: str = "") -> str:
     Raises:
         ValueError: If the text would not read back as `values`.
     """
+    import tomlkit  # Most commands only read the file.
+
     user_values = _select(values, cluster_schema.TOP, cluster_schema.BOARD)
     state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
     kept = _without_old_tables(old_text, values["boards"])
@@ -180,6 +179,8 @@ def _without_old_tables(text: str, macs: Container[str]) -> str:
 
 def _label_board(section: object, node: int) -> None:
     """Add a comment like `# node 3` to a board's header, unless the user has a comment there."""
+    from tomlkit.items import Table
+
     if not isinstance(section, Table):
         return
     old_comment = section.trivia.comment

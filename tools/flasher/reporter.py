@@ -5,8 +5,6 @@ import threading
 from typing import Self
 
 import typer
-from rich.console import Console
-from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextColumn
 
 from raftnow.client.text.printing import printable
 from raftnow.tools.flasher import Declined
@@ -23,6 +21,9 @@ class ConsoleReporter:
     """
 
     def __init__(self, yes: bool = False) -> None:
+        from rich.console import Console  # Most commands that import this module ask nothing.
+        from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextColumn
+
         self._yes = yes
         console = Console(stderr=True, soft_wrap=True, highlight=False, markup=False, emoji=False)
         columns = TextColumn("{task.description}", markup=False), BarColumn(), TaskProgressColumn()

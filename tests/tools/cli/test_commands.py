@@ -437,6 +437,12 @@ def test_help_lists_every_command_on_one_screen():
     assert listed >= defined
 
 
+@pytest.mark.parametrize("name, summary", cli.COMMON.items())
+def test_help_summarizes_a_command_as_its_own_help_does(name, summary):
+    assert f"\n  {summary}\n" in output_of(name, "--help")
+    assert re.search(rf"\n  {name} +{re.escape(summary)}\n", output_of("--help"))
+
+
 @pytest.mark.parametrize("words", [["logs"], ["cluster", "rebuild"]])
 def test_help_names_values_and_not_their_python_types(words):
     output = output_of(*words, "--help")
@@ -456,7 +462,11 @@ def test_a_misspelled_command_gets_a_suggestion():
         # Of the firmware, only the modules that encode frames may be imported.
         (["--version"], r"raftnow\.firmware\.(?!auth\b|frame_types\b)\w+"),
         (["--version"], r"raftnow\.tools\.(boards|sim|demo)|cryptography|rich"),
+        (["--help"], r"raftnow\.(firmware|host_ui|client\.config)|asyncio|cryptography|rich"),
         (["set", "--cluster", "none", "a", "1"], r"raftnow\.tools\.sim|PyQt6|esptool"),
+        (["get", "--cluster", "none"], r"rich|tomlkit|tzlocal|truststore|sqlite3"),
+        (["get", "--cluster", "none"], r"raftnow\.(client\.observer|tools\.(app|image))"),
+        (["status", "--cluster", "none"], r"rich|tomlkit|tzlocal|truststore|sqlite3"),
     ],
 )
 @pytest.mark.costly
