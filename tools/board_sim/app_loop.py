@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -18,6 +19,9 @@ AppCoroutine = Coroutine[object, None, object]
 class Loop(asyncio.BaseEventLoop):
     """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
 
+    _ready: deque[asyncio.Handle]
+    _scheduled: list[asyncio.TimerHandle]
+
     def __init__(self, now_s: Callable[[], float]) -> None:
         """Create a loop that reads its time from `now_s`.
 
@@ -27,17 +31,20 @@ class Loop(asyncio.BaseEventLoop):
         self.time = now_s
         self._selector = self
         self._is_idle = False
+        self._step_began_s = 0.0
+        self._iterations_left = 0
+        self._trace = None
         self.set_debug(False)  # Debug mode rejects the world's calls while an app is paused.
         self.unchecked: list[AppTask] = []  # the tasks whose end has not been checked
 
     def select(self, timeout: float | None) -> tuple[()]:
-        """Stop the loop. A real selector would wait for I/O at this point.
+        """Return at once. A real selector would wait for I/O at this point.
 
         asyncio passes a `timeout` of 0 if more callbacks are ready. Any other value means that the
         loop is idle.
         """
         self._is_idle = timeout != 0
-        self.stop()
+        sys.settrace(self._trace)  # The callbacks run next.
         return ()
 
     def _process_events(self, events: object) -> None:
@@ -50,15 +57,14 @@ class Loop(asyncio.BaseEventLoop):
 
     def is_due(self, now_us: int) -> bool:
         """Return True if a callback is ready, or a timer expires by `now_us`."""
-        ready = vars(self)["_ready"]
-        timers = vars(self)["_scheduled"]
-        return bool(ready or (timers and timers[0].when() <= now_us / 1_000_000))
+        timers = self._scheduled
+        return bool(self._ready or (timers and timers[0].when() <= now_us / 1_000_000))
 
     def due_tasks(self, completing: list[object]) -> list[asyncio.Task[object]]:
         """Return the tasks that could run next, also those that await a future in `completing`."""
-        expired = [timer for timer in vars(self)["_scheduled"] if timer.when() <= self.time()]
+        expired = [timer for timer in self._scheduled if timer.when() <= self.time()]
         futures = list(completing)
-        for handle in [*vars(self)["_ready"], *expired]:
+        for handle in [*self._ready, *expired]:
             futures += handle._args or ()  # noqa: SLF001  a sleep passes its future to its timer
         others = asyncio.all_tasks(self) - {asyncio.current_task(self)}
         awaited = {task: getattr(task, "_fut_waiter", None) for task in others}
@@ -66,13 +72,30 @@ class Loop(asyncio.BaseEventLoop):
 
     def step(self) -> None:
         """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
-        began_s = self.time()
-        for _ in range(_ITERATIONS_MAX):
-            self.run_forever()  # `select` stops the loop after one iteration.
-            if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
-                # If a task has raised, first find out whether another one catches that.
-                if not any(task.unread_error for task in self.unchecked):
-                    return
+        self._step_began_s = self.time()
+        self._iterations_left = _ITERATIONS_MAX
+        self.run_forever()
+
+    def run_forever(self) -> None:
+        """Run one iteration, or those of a `step`. Only the callbacks are traced: that is slow."""
+        self._trace = sys.gettrace()
+        sys.settrace(None)
+        try:
+            super().run_forever()
+        finally:
+            sys.settrace(self._trace)
+
+    def _run_once(self) -> None:
+        """Run an iteration for `run_forever`, and stop that unless a step has more to do."""
+        super()._run_once()  # pyright: ignore[reportAttributeAccessIssue]
+        self._trace = sys.gettrace()  # Python removes a trace function that has raised.
+        sys.settrace(None)
+        self._iterations_left -= 1
+        if self._is_idle or self.time() - self._step_began_s >= STEP_MS / 1000:
+            # If a task has raised, first find out whether another one catches that.
+            if not any(task.unread_error for task in self.unchecked):
+                self._iterations_left = 0
+        self._stopping = self._iterations_left <= 0
 
 
 class AppTask(asyncio.Task[object]):

@@ -1,7 +1,7 @@
 """Notices a task that cannot run, because another one waits in blocking calls and never awaits."""
 
 import inspect
-from collections import Counter
+from collections import defaultdict
 
 from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.api.cluster import Cluster
@@ -25,7 +25,7 @@ class StarvedTasks:
     def __init__(self, loop: Loop, servers: set[object]) -> None:
         self._loop = loop
         self._servers = servers
-        self._late_ms: Counter[object] = Counter()  # for each write that has not started
+        self._late_ms: dict[object, int] = defaultdict(int)  # for each write that has not started
         self._check_at_s = loop.time() + _CHECK_S
         self._due_since_s: dict[object, float] = {}
         self._has_warned = False

@@ -3,6 +3,7 @@
 from raftnow.tools.sim.environment import Environment
 
 _MILLION = 1_000_000
+_BILLION = 1_000_000_000
 
 
 class NodeClock:
@@ -56,17 +57,14 @@ class NodeClock:
     def local_ms(self, at_us: int) -> int:
         """Convert the world's time to the node's."""
         since_zero_us = at_us + self._world.skipped_us - self._zero_us
-        local_us = since_zero_us * self._rate // _MILLION
-        ms = local_us // 1000
+        ms = since_zero_us * self._rate // _BILLION
         # A clock that `shift` has stopped shows `_stopped_ms` until `ms` has caught up.
         return ms if ms > self._stopped_ms else self._stopped_ms
 
     def world_us(self, local_ms: int) -> int:
         """Return the world's time at which the clock reaches `local_ms`."""
-        local_us = 1000 * local_ms
-        since_zero_us, remainder = divmod(local_us * _MILLION, self._rate)
-        if remainder:
-            since_zero_us += 1  # Round up, or the clock would not quite have reached `local_ms`.
+        # Round up, or the clock would not quite have reached `local_ms`.
+        since_zero_us = (local_ms * _BILLION + self._rate - 1) // self._rate
         return self._zero_us - self._world.skipped_us + since_zero_us
 
     def shift(self, ms: float) -> None:
