@@ -14,6 +14,7 @@ from tests.rigs import __main__ as rigs
 from tests.rigs.bench import (
     chip,
     history,
+    host,
     locks,
     neighbours,
     plots,
@@ -82,6 +83,7 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
     row |= {"flash_mhz": 40, "failover": 777, "clusters": 777, "borne": True}
     row |= {"bytes_max": 777, "is_full": True, "sectors": 64, "erases": 100}
+    row |= dict.fromkeys(host.PUBLISHED_COLUMNS, 777)
 
     for name in report.BENCHMARKS:
         (tmp_path / (name + ".json")).write_text(json.dumps([row]))

@@ -6,7 +6,7 @@ import pathlib
 from collections.abc import Callable, Sequence
 
 from rich.console import Console
-from rich.table import Table
+from rich.table import Column, Table
 
 from docs.generators import markup, tables
 from raftnow.client.errors import UserError
@@ -15,6 +15,7 @@ from tests.rigs.bench import (
     chip,
     fork,
     history,
+    host,
     idle,
     locks,
     neighbours,
@@ -42,6 +43,7 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
         sleeping.sleeping_apps,
         wear.flash_wear,
         history.history,
+        host.host,
     )
 }
 FOLDER = pathlib.Path("build/bench")
@@ -50,6 +52,7 @@ HOME_ASSISTANT = tables.README.parent / "docs" / "how-to" / "home-assistant.md"
 # failure.
 _MUST_BE_ZERO = (
     "elections",
+    "failed",
     "locks_lost",
     "long_no_quorum",
     "lost_idle",
@@ -76,6 +79,7 @@ def write_documents(
         names = " ".join(missing)
         raise UserError(f"{document.name} was not updated: first run 'make bench NAME=\"{names}\"'")
     rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
+    rows["host"] = [{name: row[name] for name in host.PUBLISHED_COLUMNS} for row in rows["host"]]
 
     sections = []
     for name, function in BENCHMARKS.items():
@@ -123,7 +127,7 @@ def _markdown_table(rows: list[dict]) -> str:
     return markup.table(rows[0].keys(), [row.values() for row in rows])
 
 
-def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: float) -> dict:
+def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: object) -> dict:
     """Run the benchmarks with these `names`, or all, and save their rows in `folder`/NAME.json.
 
     Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
@@ -158,7 +162,7 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
 
 
 def _terminal_table(rows: list[dict]) -> Table:
-    table = Table(*rows[0].keys())
+    table = Table(*(Column(name, overflow="fold") for name in rows[0]))
     for row in rows:
         table.add_row(*map(str, row.values()))
     return table
