@@ -20,6 +20,7 @@ _RULES_HEIGHT = 22
 _CLEARANCE = 5  # between a label and a card
 _ZOOMS = {1: 1.8, 2: 1.25, 3: 1.25, 4: 1.1}  # Fewer nodes have room for larger cards.
 _FREE_ZOOM = 0.82  # Free play has more on its cards, and more messages at once.
+_NOTE_WIDTHS_MAX = 1.3  # relative to its card, in the columns of a partition
 _CORNER_NODES_MAX = 5  # A ring of more nodes has no room for the client in its corner.
 
 
@@ -131,8 +132,8 @@ class StageView(TopologyView):
     def _client_box(self) -> QRectF:
         return QRectF(QPointF(_MARGIN, _MARGIN), stage_card.CLIENT * self._label_zoom)
 
-    def _notes(self, node_id: int) -> Iterator[tuple[QRectF, bool]]:
-        """Yield (box, whether it is the count) for a card's notes, first on the ring's outside."""
+    def _notes(self, node_id: int) -> Iterator[tuple[QRectF, float, bool]]:
+        """Yield (box, zoom, is the count) for a card's notes, first on the ring's outside."""
         node = self.scene.nodes[node_id]
         card = self.boxes[node_id]
         is_below = card.top() > self._nodes_height / 2
@@ -140,22 +141,25 @@ class StageView(TopologyView):
         if node.rejection:
             notes.append((stage_card.rejection_size(node.rejection), False))
         for size, is_count in notes:
-            size *= self._label_zoom
+            zoom = self._label_zoom
+            if self.sides:  # The cards are close, so a wide note could seem to be a neighbour's.
+                zoom = min(zoom, _NOTE_WIDTHS_MAX * card.width() / size.width())
+            size *= zoom
             reach = size.height() / 2 - 3
             y = card.bottom() + reach if is_below else card.top() - reach
             half = size.width() / 2 + 4
             x = max(half, min(card.center().x(), self.width() - half))
-            yield centred(QPointF(x, y), size), is_count
+            yield centred(QPointF(x, y), size), zoom, is_count
             is_below = not is_below
 
     def _note_boxes(self) -> list[QRectF]:
-        return [box for node_id in self.boxes for box, _ in self._notes(node_id)]
+        return [box for node_id in self.boxes for box, *_ in self._notes(node_id)]
 
     def _ends(self) -> dict[int, QRectF]:
         """Return the boxes between which messages travel, each with the notes of its card."""
         ends = {FIRST_CLIENT_ID: self._client_box} if self.scene.has_client else {}
         for node_id, card in self.boxes.items():
-            boxes = [card, *(box for box, _ in self._notes(node_id))]
+            boxes = [card, *(box for box, *_ in self._notes(node_id))]
             top = min(box.top() for box in boxes)
             bottom = max(box.bottom() for box in boxes)
             ends[node_id] = QRectF(card.left(), top, card.width(), bottom - top)
@@ -220,9 +224,9 @@ class StageView(TopologyView):
             painter.setTransform(QTransform(zoom, 0, 0, zoom, _MARGIN, _MARGIN))
             stage_card.paint_client(painter, scene.outcomes)
         for node_id, node in scene.nodes.items():
-            for box, is_count in self._notes(node_id):
-                painter.setTransform(QTransform(zoom, 0, 0, zoom, box.left(), box.top()))
-                own_box = QRectF(QPointF(), box.size() / zoom)
+            for box, scale, is_count in self._notes(node_id):
+                painter.setTransform(QTransform(scale, 0, 0, scale, box.left(), box.top()))
+                own_box = QRectF(QPointF(), box.size() / scale)
                 if is_count and node.badge:
                     stage_card.paint_count(painter, node.badge, own_box)
                 else:
