@@ -1,5 +1,6 @@
 """The host's part in the time of day: time zones, and the time that a node reports."""
 
+import logging
 import warnings
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -91,6 +92,7 @@ def host_zone_name() -> str:
     """Return the IANA name of the host's time zone, or "" if it has none."""
     import tzlocal
 
+    logging.getLogger("tzlocal").setLevel(logging.ERROR)  # It would advise on files in /etc.
     try:
         # tzlocal warns if it guesses, or if the zone contradicts the host's clock.
         with warnings.catch_warnings(action="error", category=UserWarning):

@@ -71,6 +71,8 @@ class WriteQueue:
         now_ms = self._now_ms()
         if now_ms >= end_ms:
             return Turn(now_ms, end_ms)  # It is never sent, so it delays no other write.
-        # After a pause, a few writes may start together.
-        self._start_ms = max(self._start_ms + _INTERVAL_MS, now_ms - _IN_FLIGHT_MAX * _INTERVAL_MS)
+        # After a pause, a few writes may start together. Cancelled writes delay others little.
+        slack_ms = _IN_FLIGHT_MAX * _INTERVAL_MS
+        start_ms = max(self._start_ms + _INTERVAL_MS, now_ms - slack_ms)
+        self._start_ms = min(start_ms, now_ms + slack_ms)
         return Turn(self._start_ms, end_ms)

@@ -133,3 +133,37 @@ def test_write_that_is_cancelled_in_the_queue_lets_no_later_one_overtake(demo):
         return await cluster.get("a")
 
     assert run(demo, script)[0] == 3
+
+
+async def every(seconds, count, write):
+    """Start `write()` at regular intervals, as a callback would, and return all results."""
+    tasks = []
+    for _ in range(count):
+        tasks.append(asyncio.create_task(write()))
+        await asyncio.sleep(seconds)
+    return await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@pytest.mark.costly
+def test_writes_that_come_faster_than_a_round_trip_succeed_again_after_an_outage(demo):
+    async def script(cluster):
+        await cluster.set("a", 0)
+        demo.network.delay_ms = 20
+        demo.network.is_down = True
+        asyncio.get_running_loop().call_later(4, setattr, demo.network, "is_down", False)
+        return await every(0.04, 250, lambda: cluster.set("a", 1))
+
+    assert run(demo, script, timeout=2)[0][-50:] == [None] * 50
+
+
+@pytest.mark.costly
+def test_cancelled_writes_do_not_delay_later_ones(demo):
+    keys = iter(range(1000))
+
+    async def script(cluster):
+        await every(0.005, 1000, lambda: asyncio.wait_for(cluster.set(next(keys) % 200, 1), 1))
+        began_ms = demo.world.now_ms
+        await cluster.set("a", 1)
+        return demo.world.now_ms - began_ms
+
+    assert run(demo, script)[0] < 300

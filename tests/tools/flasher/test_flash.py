@@ -259,7 +259,7 @@ def test_wiped_board_rejoins_as_learner():
         names = [demo.board(node) for node in (1, 2, 3)]
         connected_ports = [Port(demo.boards.port(name)) for name in (*names, "collector")]
         with Link.to(demo.cluster) as link:
-            command = link.set(link.wait_leader(WAIT_S), key=1, value=7, timeout_s=WAIT_S)
+            command = link.propose(link.wait_leader(WAIT_S), set_command(1, 7), WAIT_S)
             assert command.state == "committed"
 
             with serial.SerialBoard(connected_ports[2].name) as board:

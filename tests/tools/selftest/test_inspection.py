@@ -7,6 +7,7 @@ import pytest
 
 from raftnow.client.connection.link import Link
 from raftnow.client.usb.port_record import Port
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.app import chips
 from raftnow.tools.flasher.hardware.serial import BoardError, CodeFailed, SerialBoard
 from raftnow.tools.rates import airtime_us
@@ -69,7 +70,7 @@ def test_frames_are_counted_at_each_data_rate():
 
 def test_power_cut_during_a_measurement_preserves_the_journal():
     with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
-        command = link.set(link.wait_leader(WAIT_S), key=2, value=34, timeout_s=WAIT_S)
+        command = link.propose(link.wait_leader(WAIT_S), set_command(2, 34), WAIT_S)
         assert command.state == "committed"
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
