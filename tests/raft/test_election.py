@@ -352,9 +352,8 @@ def test_transfer_target_must_be_another_voter():
 def test_single_voter_leads_only_once_its_vote_is_durable():
     """Figure 2: no AppendEntries may be sent before the term and vote are durable.
 
-    Found by the simulator: the last remaining voter campaigned and became leader in one step. A
-    power cut then erased its vote. In the same term, it voted again, for a node whose removal was
-    not yet committed.
+    The last remaining voter campaigns and becomes leader in one step. If a power cut then erased
+    its vote, it could vote again in that term, for a node whose removal is not yet committed.
     """
     network = Network(1)
     raft = network[1]

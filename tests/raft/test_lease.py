@@ -133,7 +133,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
     first_ms = network.now_ms
 
     exchange_heartbeat(network, 2)
-    assert not network[1].has_lease(), "two of five are no majority"
+    assert not network[1].has_lease(), "two of five are not a majority"
 
     network.now_ms += 60
     exchange_heartbeat(network, 3)

@@ -240,7 +240,7 @@ def test_node_that_never_acked_this_leader_counts_as_unreachable():
 
 
 def test_delayed_ack_does_not_count_as_recent_contact():
-    """Found by the fuzzer, seed 10387 (liveness).
+    """A late ack is not a sign of life.
 
     Node 3 dies while its last ack is queued at a stalled leader. When the leader reads that ack, it
     must not conclude that node 3 is alive. Otherwise it would demote another voter, and the quorum

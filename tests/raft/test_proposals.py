@@ -188,7 +188,7 @@ def test_proposal_without_a_leader_is_rejected():
 
 
 def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
-    """Regression: under load, needless repeats took a fifth of the leader's time."""
+    """Under load, needless repeats would take a fifth of the leader's time."""
     network = with_sessions(5)
 
     def count_forwards():

@@ -37,7 +37,7 @@ def test_leader_read_completes_after_a_majority_acks():
 
 
 def test_concurrent_reads_share_a_heartbeat():
-    """Found by the fuzzer, seed 99: each replayed Read cost the leader a heartbeat."""
+    """A replayed Read must not cost the leader a heartbeat."""
     network = with_committed_write()
     slot_ms = network[1].settings.slot_ms
     network.tick(slot_ms, only=[1])
@@ -101,7 +101,7 @@ def test_read_does_not_hide_that_a_heartbeat_is_overdue():
 
 
 def test_overdue_reads_share_one_retry_rate():
-    """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
+    """At the lowest data rate, retries could congest the channel and crowd out the answers."""
     network = with_committed_write()
     received = []
     # The leader records the requests, but never answers.

@@ -72,7 +72,7 @@ def test_leader_counts_itself_only_once_entry_is_durable():
     for peer in (2, 3):
         raft.leadership.followers[identity_of(peer)].match_index = 2
     advance_commit(raft)
-    assert raft.commit_index == 1, "two followers are no majority until the leader has persisted"
+    assert raft.commit_index == 1, "two followers are not a majority until the leader has persisted"
 
     raft.saved()
     assert raft.commit_index == 2
@@ -84,7 +84,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     network.cut = {(1, 3), (1, 4), (1, 5)}
 
     network.write(1, set_command(0, 1))
-    assert network[1].commit_index == 1, "two of five are no majority"
+    assert network[1].commit_index == 1, "two of five are not a majority"
 
     network.heal()
     network.crash(1)

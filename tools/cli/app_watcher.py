@@ -117,7 +117,7 @@ class AppWatcher(Observer[AppNode]):
         return stamps
 
     def _differ(self, one: _Stamps, other: _Stamps) -> bool:
-        """Compare files. One that is not sent counts only by its name, as a log would.
+        """Compare files. Of one that is not sent, such as a growing log, only the name counts.
 
         A hidden one, such as an editor's swap file, does not count at all.
         """

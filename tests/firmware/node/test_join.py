@@ -23,7 +23,7 @@ def test_lone_new_node_waits_and_only_looks_for_the_others():
 def test_majority_of_new_nodes_bootstraps_the_cluster():
     testbed = Testbed(5, **QUICK)
 
-    # Two of five nodes are no majority, but three are.
+    # Two of five nodes are not a majority, but three are.
     testbed.boot(1, 2)
     testbed.run(2000)
     assert testbed[1].state == testbed[2].state == NEW

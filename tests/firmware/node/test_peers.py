@@ -94,7 +94,7 @@ def test_an_echo_of_an_old_frame_does_no_harm():
 
 
 def test_frames_of_an_earlier_epoch_are_not_accepted_again():
-    """Found by the simulator: the node restarts within 50 ms."""
+    """A node can restart within 50 ms."""
     pair = Pair()
     before_restart = pair.hello(sent_ms=100, echoed_ms=95)
     assert pair.peers.drop_reason(before_restart, now_ms=100) is None
@@ -194,7 +194,7 @@ def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
 
 
 def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clock():
-    """Found by the fuzzer: `seq` increases with each frame, even while the clock is stopped."""
+    """`seq` increases with each frame, even while the clock is stopped."""
     pair = Pair()
     pair.peers.codec.seq = 103
     hello = pair.hello(sent_ms=100, echoed_ms=103)

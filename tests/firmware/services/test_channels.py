@@ -188,7 +188,7 @@ def test_node_with_a_pending_proposal_does_not_scan():
 
 
 def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
-    """Regression: a probe and a visit in a row made `has_quorum` false on a far node."""
+    """A probe and a visit in a row must not make `has_quorum` false on a far node."""
     # The scan is due after 2000 ms. Lend the radio until then, or for up to 200 ms longer.
     for lent_ms in range(2000, 2250, 50):
         node = ChannelNode()

@@ -23,7 +23,7 @@ class CountingCluster(BenchCluster):
 
 @pytest.mark.slow
 def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
-    """Regression: votes, HELLOs and acks overloaded the nodes, which then sent even more."""
+    """Votes, HELLOs and acks can overload the nodes, which then send even more."""
     cluster = CountingCluster(NODES_MAX, voters=VOTERS_MAX)
     world = cluster.world
     assert cluster.first_leader_ms < 2000
@@ -47,7 +47,7 @@ def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
 
 @pytest.mark.slow
 def test_largest_cluster_settles_after_each_failover():
-    """Regression: learners that had missed an entry flooded the new leader with acks."""
+    """Learners that have missed an entry must not flood the new leader with acks."""
     cluster = BenchCluster(NODES_MAX, voters=VOTERS_MAX, mhz=160)
     world = cluster.world
     for _ in range(2):
@@ -142,7 +142,7 @@ def calls_per_write(writes):
 
 
 def test_concurrent_writes_are_cheaper_than_single_ones():
-    """Regression: each write scanned all pending writes, and had a log entry of its own."""
+    """A write must not scan all pending writes, nor need a log entry of its own."""
     assert calls_per_write(32) < calls_per_write(16) < 50
 
 

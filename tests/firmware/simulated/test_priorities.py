@@ -84,7 +84,7 @@ def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeyp
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
 @pytest.mark.costly(fast_cases=1)
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
-    """Regression: each rejection caused a retransmission, which caused another rejection.
+    """A rejection must not cause a retransmission that causes another rejection.
 
     That loop would exceed the airtime limit, and the world's checks would raise.
     """

@@ -70,7 +70,7 @@ def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
 @pytest.mark.parametrize("helper", [2, 3, 4, 5, 6])
 @pytest.mark.costly
 def test_far_node_finds_the_only_neighbour_that_hears_it(helper):
-    """Regression: the far node alternated between the two neighbours whose acks came first."""
+    """The far node must not alternate between the two neighbours whose acks come first."""
     world = led_by(leader=1, nodes=7)
 
     world.links.cut_link(1, 7)
@@ -128,7 +128,7 @@ def test_relaying_ends_when_the_relay_node_becomes_leader():
 
 @pytest.mark.costly
 def test_short_outage_of_a_relay_node_causes_no_election():
-    """Regression: the far nodes and their relay node all timed out, and formed a majority."""
+    """If the far nodes and their relay node all time out, they form a majority."""
     world = led_by(leader=2, nodes=5)
     elections_before = len(world.checks.leaders)
 
@@ -300,9 +300,9 @@ def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
 
 
 def test_leader_that_needed_relayed_votes_keeps_the_leadership():
-    """Regression: a leader that was also the gateway gave up its leadership at once.
+    """A leader that is also the gateway must not give up its leadership here.
 
-    The other voter could not win that election, so the row was leaderless again and again.
+    The other voter cannot win that election, so the row would be leaderless again and again.
     """
     # The middle node becomes a learner. The two remaining voters can reach each other only through
     # that node.

@@ -180,7 +180,7 @@ def test_slow_router_gets_a_gateway():
 @pytest.mark.costly
 @pytest.mark.parametrize("channel", [2, 6, 11])
 def test_no_node_probes_elsewhere_just_after_a_move(channel):
-    """Regression: a node probed right after a move, and was away until its lock expired."""
+    """A node that probes right after a move could be away until its lock expires."""
     world, wifi = world_with_gateway()
     wifi.set_router(NO_ROUTER)
     # The gateway notices the loss after LOSS_MS. Then the nodes search for the router.

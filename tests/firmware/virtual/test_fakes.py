@@ -46,7 +46,7 @@ def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):
 
 
 def test_send_completions_survive_serial_number_wraparound(boards):
-    """Regression: when the fake's 16-bit serial numbers wrapped, each leader was deposed."""
+    """No leader may be deposed when the fake's 16-bit serial numbers wrap."""
     start(boards, "A")
     # The next four serial numbers cross 0x8000, which is half of their range.
     boards.ask("A", "radio._serial = 0x7FFE")

@@ -98,10 +98,10 @@ def test_sending_a_burst_never_blocks(boards):
 
 
 def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
-    """Regression: the wait for the first frame to leave was counted from boot."""
+    """The wait for the first frame to leave must not count from boot."""
     start(boards, "A")
     boards.air.call("jam", WAIT_S)
-    # Freeze the radio's clock at 5 s after boot. With the bug, that looked like a stall of 5 s.
+    # Freeze the radio's clock at 5 s after boot. That must not look like a stall of 5 s.
     boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
 
@@ -226,7 +226,7 @@ def foreign_sender(boards, frames, pause_s=0.02):
 
 
 def test_many_senders_do_not_fill_the_memory():
-    """Regression test: all nodes once restarted together after seeing 250 addresses."""
+    """All nodes see the same addresses, so 250 of them could restart all nodes together."""
     spam = [(b"\x02BAD" + number.to_bytes(2), b"spam") for number in range(300)]
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)

@@ -126,7 +126,7 @@ def test_campaign_fails_if_an_action_never_succeeds(worker_thread, monkeypatch):
 
 
 def test_final_write_is_repeated_if_its_node_restarts():
-    """Regression: the rig raised a false alarm if an app reset its node after the faults ended."""
+    """The rig must raise no alarm if an app resets its node after the faults have ended."""
     world = World(1, nodes=3)
     propose = world.propose
 
@@ -147,7 +147,7 @@ def test_final_write_is_repeated_if_its_node_restarts():
 
 @pytest.mark.slow
 def test_app_fills_the_store_although_its_log_has_a_gap(monkeypatch):
-    """Regression: after a restore, it rewrote one key for ever, and so never asked for a lock."""
+    """After a restore, it must not rewrite one key for ever, and so never ask for a lock."""
 
     def add_late_key(values, expected):
         return update_command(values | {"log/9": "x"}, expected)

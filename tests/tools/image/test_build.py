@@ -123,7 +123,7 @@ def test_build_fails_if_an_inlined_name_is_shadowed_or_reassigned(tmp_path, monk
 
 @pytest.mark.costly
 def test_no_module_of_the_firmware_looks_up_a_constant_that_the_build_has_removed():
-    """Regression: a module lost a constant that it had imported, and another read it from there."""
+    """A module must keep a constant that it has imported, if another reads it from there."""
     sources = build.inlined_sources()
     lookups = []
     for source in sources.values():

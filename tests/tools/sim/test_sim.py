@@ -230,7 +230,7 @@ def test_unknown_kind_of_fault_is_rejected():
 def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 
-    Regression: this used to block a third or more of all writes.
+    Undefended, this blocks a third or more of all writes.
 
     The cases that simulate a chip's processing time replay only 50 frames per second. At 250, the
     chip would do nothing but authenticate them (docs/design/security.md).
@@ -280,7 +280,7 @@ def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
 
 
 def test_replayed_old_command_is_not_appended_to_the_log():
-    """Regression: once the command's result was evicted, each replay was written to flash."""
+    """Even once the command's result is evicted, a replay must not be written to flash."""
     cluster = BenchCluster(3)
     world = cluster.world
     cluster.warm_up()
@@ -300,7 +300,7 @@ def test_replayed_old_command_is_not_appended_to_the_log():
 
 
 def test_wiped_node_rejoins_quickly():
-    """Regression: during a replay attack, rejoining took 10 s (seed 700000179)."""
+    """A replay attack must not delay a node that rejoins."""
     world = FaultRun(plan_run(seed=3, nodes=5, seconds=20, only="replays")).world
     assert world.run_until_true(world.leader, 5000)
 

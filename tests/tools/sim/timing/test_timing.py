@@ -139,7 +139,7 @@ def test_sectors_are_erased_in_the_background_when_idle():
 
 
 def test_followers_stagger_their_acks():
-    """Regression: all nodes finished writing the entry together, and acked simultaneously."""
+    """All nodes finish writing the entry together, but must not ack simultaneously."""
     cluster = BenchCluster(5, mhz=None)
     cluster.warm_up()
     # Each flash write takes 3 ms on every node.
