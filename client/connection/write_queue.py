@@ -10,8 +10,8 @@ from raftnow.raft.state.sessions import WINDOW
 
 # The other half of the session's window lets writes go on while a lost one is repeated.
 _IN_FLIGHT_MAX = WINDOW // 2
-# A collector passes 100 frames a second, from all clients together. We take 80 of them.
-_INTERVAL_MS = 12.5
+# A collector passes 100 frames a second, from all clients together. We take 83 of them.
+_INTERVAL_MS = 12
 
 
 class Turn(NamedTuple):
