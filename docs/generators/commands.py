@@ -10,14 +10,15 @@ from docs.generators.markup import link_documents, table
 from raftnow.tools.cli import main as cli
 
 _HEADS = "parameter", "meaning"
+# Many commands have these options with the same meaning, so they are described only once.
+_COMMON = ("get", "--node"), ("get", "--json"), ("update", "--port"), ("update", "--yes")
 
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/commands.md."""
     root: Any = typer.main.get_command(cli.app)
-    # Most commands have the option --cluster, so it is described only once.
-    rows_of_get = _parameter_rows(root.get_command(None, "get"))
-    cluster_row = next((label, text) for label, text in rows_of_get if "--cluster" in label)
+    cluster_row = _option_row(root.get_command(None, "get"), "--cluster")
+    common_rows = [_option_row(root.get_command(None, name), option) for name, option in _COMMON]
     cluster_label, _ = cluster_row
 
     blocks = []
@@ -33,11 +34,18 @@ def parts() -> dict[str, str]:
                 rows.remove(cluster_row)
             if not takes_cluster_option:
                 without_cluster.append(f"`{name}`")
-            blocks += _describe(name, command, rows)
+            blocks += _describe(name, command, rows, common_rows)
 
     *others, last = without_cluster
-    common = f"Every command except {', '.join(others)} and {last} takes this option:\n"
-    return {"commands": "\n".join([common, table(_HEADS, [cluster_row]), *blocks])}
+    common = (
+        f"Every command except {', '.join(others)} and {last} takes `--cluster`.\n"
+        "Each command lists which of the other common options it takes.\n"
+    )
+    return {"commands": "\n".join([common, table(_HEADS, [cluster_row, *common_rows]), *blocks])}
+
+
+def _option_row(command: Any, option: str) -> tuple[str, str]:
+    return next(row for row in _parameter_rows(command) if row[0].startswith(f"`{option}"))
 
 
 def _runnable_commands(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -52,12 +60,18 @@ def _runnable_commands(commands: dict[str, Any], prefix: str = "") -> Iterator[t
         yield from _runnable_commands(getattr(command, "commands", {}), prefix + name + " ")
 
 
-def _describe(name: str, command: Any, rows: list[tuple[str, str]]) -> list[str]:
+def _describe(
+    name: str, command: Any, rows: list[tuple[str, str]], common_rows: list[tuple[str, str]]
+) -> list[str]:
     """Return the Markdown blocks for `command`. The heading shows how to call it."""
     arguments = [_label(each) for each in command.params if each.param_type_name == "argument"]
     blocks = [f"### raftnow {' '.join([name, *arguments])}\n"]
     blocks += [_format_paragraph(text) for text in command.help.strip().split("\n\n")]
-    return [*blocks, table(_HEADS, rows)] if rows else blocks
+    if own_rows := [row for row in rows if row not in common_rows]:
+        blocks.append(table(_HEADS, own_rows))
+    if common := [label for label, text in rows if (label, text) in common_rows]:
+        blocks.append(f"Common options: {', '.join(common)}.\n")
+    return blocks
 
 
 def _parameter_rows(command: Any) -> list[tuple[str, str]]:
