@@ -25,7 +25,11 @@ class BoardSettings(TypedDict, total=False):
 class SharedSettings(BoardSettings, total=False):
     """The table [settings]."""
 
-    cpu_mhz: Annotated[int, "The CPU frequency, as far as the chip supports it."]
+    cpu_mhz: Annotated[
+        int,
+        "The CPU frequency, as far as the chip supports it. "
+        "Some ESP32s are rated for only 160 MHz.",
+    ]
     watchdog_s: Annotated[int, "How long a board may hang before the watchdog resets it."]
     relay: Annotated[bool, "Whether nodes relay frames for those out of the leader's range."]
     app_wifi: Annotated[bool, "Whether the app joins a Wi-Fi network, which costs it some memory."]

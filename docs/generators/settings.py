@@ -4,7 +4,7 @@ import contextlib
 import dataclasses
 import inspect
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from unittest import mock
 
 from docs.generators.markup import table
@@ -17,6 +17,8 @@ from raftnow.firmware.config import values as config_values
 from raftnow.raft.settings import Settings
 
 _TYPE_NAMES = {str: "string", int: "integer", bool: "boolean", list: "list", dict: "table"}
+# These tables have a heading on the page, and so need no row.
+_SECTIONS = ("settings", "gateway", "boards", "state")
 # {setting's name: (valid values, default)}. The default is None if the setting has none.
 _Checks = dict[str, tuple[str, object]]
 
@@ -40,21 +42,39 @@ def parts() -> dict[str, str]:
     defaults = core_defaults | _defaults_from_checks(node_checks) | {"button": None}
 
     return {
-        "top": _table(schema.TOP, collector_checks | node_checks, _field_defaults(ClusterConfig)),
+        "top": _table(
+            schema.TOP, collector_checks | node_checks, _field_defaults(ClusterConfig), _SECTIONS
+        ),
         "settings": _table(schema.SETTINGS, node_checks, defaults),
         "gateway": _table(schema.GATEWAY, gateway_checks, _defaults_from_checks(gateway_checks)),
-        "board": _table(schema.BOARD, node_checks, _field_defaults(BoardEntry)),
+        "board": _board_part(node_checks),
         "state": _table(
-            schema.STATE, collector_checks | node_checks, _field_defaults(ClusterConfig)
+            schema.STATE, collector_checks | node_checks, _field_defaults(ClusterConfig), _SECTIONS
         ),
         "board_state": _table(schema.BOARD_STATE, node_checks, _field_defaults(BoardEntry)),
     }
 
 
-def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]) -> str:
-    """Return the Markdown table of the settings in `section`."""
+def _board_part(checks: _Checks) -> str:
+    """Return the settings of one board. Those that [settings] describes are only named."""
+    shared = [name for name in schema.BOARD.settings if name in schema.SETTINGS.settings]
+    names = ", ".join(f"`{name}`" for name in shared)
+    own = _table(schema.BOARD, checks, _field_defaults(BoardEntry), shared)
+    return f"A node's section can override {names} from `[settings]`, and also takes:\n\n{own}"
+
+
+def _table(
+    section: schema.Section,
+    checks: _Checks,
+    defaults: dict[str, object],
+    omitted: Container[str] = (),
+) -> str:
+    """Return the Markdown table of the settings in `section`, except for those in `omitted`."""
     rows = []
     for name, (kind, meaning) in section.settings.items():
+        if name in omitted:
+            continue
+
         # Show the range or the choices that the firmware accepts, or else only the type.
         if name in checks and kind is not bool:
             values, _ = checks[name]

@@ -101,7 +101,7 @@ async def main(cluster):
 
 
 def test_every_documented_check_has_a_function_and_a_test():
-    page = (ROOT / "docs/reference/health.md").read_text()
+    page = (ROOT / "docs/reference/health.md").read_text().partition("\n## JSON output\n")[0]
 
     documented = re.findall(r"(?m)^\| (?!check |standby )([a-z ]+) \|", page)
     functions = re.findall(r"(?m)^def (?!_|problems)(\w+)", inspect.getsource(status.checks))

@@ -1,4 +1,4 @@
-"""`raftnow status --json` has the keys and types of docs/reference/status-json.md."""
+"""`raftnow status --json` has the keys and types of docs/reference/health.md."""
 
 import json
 import re
@@ -21,11 +21,11 @@ from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 from tests.support.status_reports import COUNTS, ROLES, status_of
 
-PAGE = (ROOT / "docs/reference/status-json.md").read_text()
+PAGE = (ROOT / "docs/reference/health.md").read_text().split("\n## JSON output\n")[1]
 # {heading: {key: type}}
 TABLES = {
-    section.partition("\n")[0]: dict(re.findall(r"(?m)^\| `(\w+)` \| ([a-z ]+) \|", section))
-    for section in PAGE.split("\n## ")[1:]
+    section.partition("\n")[0]: dict(re.findall(r"(?m)^\| `(\w+)` \| ([a-z?]+) \|", section))
+    for section in PAGE.split("\n### ")[1:]
 }
 TYPES = {
     "string": [str],
@@ -34,7 +34,6 @@ TYPES = {
     "boolean": [bool],
     "list": [list],
     "object": [dict],
-    "null": [type(None)],
 }
 
 
@@ -42,8 +41,11 @@ def check_object(values, heading):
     if values is None:
         return
     assert list(values) == list(TABLES[heading])
-    for key, names in TABLES[heading].items():
-        assert any(type(values[key]) in TYPES[name] for name in names.split(" or ")), key
+    for key, name in TABLES[heading].items():
+        if values[key] is None:
+            assert name.endswith("?"), key
+        else:
+            assert type(values[key]) in TYPES[name.removesuffix("?")], key
 
 
 def checked_json(report):
@@ -51,7 +53,7 @@ def checked_json(report):
 
 
 def checked(values):
-    check_object(values, "The cluster")
+    check_object(values, "The top level")
     check_object(values["time"], "The time of day")
     check_object(values["gateway"], "The gateway")
     for problem in values["problems"]:
