@@ -20,6 +20,16 @@ from raftnow.tools.app.budget import Footprint
 from tests.project.docs.documents import python_files
 from tests.support.demo_cluster import DemoCluster
 
+
+def files_and_tests(page):
+    """Return {file name: source} for the code on `page`, and for its tests in tests/examples."""
+    files = python_files(page)
+    tests = ROOT / "tests" / "examples" / "guides" / f"{page.stem.replace('-', '_')}.py"
+    if tests.exists():
+        files[f"test_{tests.name}"] = tests.read_text()
+    return files
+
+
 # The code on this page needs a third-party driver, so test_real_project.py tests it.
 TESTED_ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
@@ -33,11 +43,6 @@ BUGS = {
     "test_fan_follows_the_surviving_thermometer": ('("thermometer")', '("thermometer", ttl=60)'),
     "test_fan_stops_without_thermometers": (" and cluster.has_quorum", ""),
     "test_all_nodes_join_once_the_router_is_back": ("while not wlan.isconnected():", "if True:"),
-    "test_a_lower_level_sends_one_alert": ('lock("sump")', "lock(cluster.node.name)"),
-    "test_a_dead_server_does_not_cost_the_lock": (
-        'print("the alert was not sent:", error)',
-        'print("the alert was not sent:", error); import time; time.sleep_us(4_000_000)',
-    ),
     "test_each_press_rings_once_despite_a_partition": ("waiting += 1", "waiting = 1"),
     "test_heater_outlasts_neither_a_sensor_nor_a_command": (", ephemeral=True", ""),
     "test_west_sees_the_flow_that_east_causes": ("flow.value()", "1"),
@@ -53,7 +58,7 @@ BUGS = {
 TESTS = [
     pytest.param(page, file, test, id=test)
     for page in PAGES
-    for file, source in python_files(page).items()
+    for file, source in files_and_tests(page).items()
     for test in re.findall(r"^def (test_\w+)", source, re.M)
 ]
 
@@ -62,7 +67,7 @@ TESTS = [
 @pytest.mark.costly(fast_cases=3)
 def test_every_python_block_runs(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    files = python_files(page)
+    files = files_and_tests(page)
     write_files(files)
 
     # Run each block as a test, as a host script or as an app.
@@ -84,7 +89,8 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
 @pytest.mark.parametrize("page, file, test", TESTS)
 def test_each_test_in_the_guides_fails_for_a_broken_app(page, file, test, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    write_files({name: source.replace(*BUGS[test]) for name, source in python_files(page).items()})
+    files = files_and_tests(page)
+    write_files({name: source.replace(*BUGS[test]) for name, source in files.items()})
 
     with pytest.raises(AssertionError):
         runpy.run_path(file)[test]()
