@@ -1,4 +1,4 @@
-"""The tables in docs/design/limits.md: what a board can run out of, and the host's inputs."""
+"""All that a board can run out of, and the host's inputs: the source of docs/design/limits.md."""
 
 # ruff: noqa: SLF001  Most limits are private constants, which take no heap on a board.
 
@@ -48,12 +48,13 @@ class Use:
 
 @dataclass(frozen=True)
 class Limit:
-    """A row of the table.
+    """A counter, id or store that grows, and its end.
 
     Attributes:
         size: How many units there are, or 0 if that varies.
         then: What happens at the end.
         test: The test that crosses the end, or "" if the firmware does not handle it.
+        is_on_page: Whether a user can meet the end, and no other page describes it.
     """
 
     name: str
@@ -61,6 +62,7 @@ class Limit:
     use: Use
     then: str
     test: str = ""
+    is_on_page: bool = False
 
 
 def _per_second(count: int, what: str) -> Use:
@@ -69,7 +71,7 @@ def _per_second(count: int, what: str) -> Use:
 
 _TIME = Use("time, in ms", 1000)
 _BOOTS = Use("a boot every 10 s", 1 / 10)
-_WRITES = Use("full load: 150 writes a second", 150)
+_WRITES = Use("full load", 150)
 _FRAMES = _per_second(200, "frames")
 _ELECTIONS = Use("an election a second", 1)
 _CLIENT_FRAMES_PER_S = 1000 // bridge._FRAME_EVERY_MS
@@ -88,10 +90,10 @@ LIMITS = [
     Limit(
         "Erases of the journal's sectors",
         SECTORS * records.ENDURANCE,
-        Use("writes: see [flash wear](../reference/app-environment.md#flash-wear)"),
-        "Bad sectors are skipped. With too few left, the node stops, and reports that the board"
-        " must be replaced",
+        Use("[writes](../reference/app-environment.md#flash-wear)"),
+        "Bad sectors are skipped. With too few left, the node stops: replace the board",
         "test_node_whose_flash_is_worn_out_says_so_and_keeps_its_journal",
+        is_on_page=True,
     ),
     Limit(
         "Numbers of sectors and records",
@@ -105,6 +107,7 @@ LIMITS = [
         _BOOTS,
         "As when an app has filled it: crashes are not counted, and pushed settings roll back",
         "test_if_nvs_is_full_nothing_is_counted",
+        is_on_page=True,
     ),
     Limit(
         "Bytes of the crash log",
@@ -112,6 +115,7 @@ LIMITS = [
         Use("crashes, and failures of the app"),
         "The older half is deleted",
         "test_the_log_keeps_the_last_entries_and_stays_small",
+        is_on_page=True,
     ),
     Limit(
         "Space for files",
@@ -127,6 +131,7 @@ LIMITS = [
         _WRITES,
         f"Writes are rejected, and no leader is elected. {_REBUILD}",
         "test_leader_appends_nothing_beyond_the_index_limit",
+        is_on_page=True,
     ),
     Limit(
         "Terms",
@@ -134,6 +139,7 @@ LIMITS = [
         _ELECTIONS,
         f"No leader is elected. {_REBUILD}",
         "test_node_with_exhausted_term_or_index_does_not_campaign",
+        is_on_page=True,
     ),
     Limit(
         "Terms by which a node may lag",
@@ -141,6 +147,7 @@ LIMITS = [
         _ELECTIONS,
         f"A new node, or one that was away for so long, ignores the leader. {_REBUILD}",
         "test_implausibly_high_term_is_ignored",
+        is_on_page=True,
     ),
     Limit(
         "Bytes of the log in RAM, without Wi-Fi",
@@ -157,6 +164,7 @@ LIMITS = [
         "(protocol.md#elections) have added so many, writes stop, and `raftnow status` suggests the"
         " remedy",
         "test_full_follower_accepts_entries_again_after_a_commit",
+        is_on_page=True,
     ),
     Limit(
         "Sessions",
@@ -170,6 +178,7 @@ LIMITS = [
         COUNTER_LIMIT - sessions.WINDOW,
         _WRITES,
         "That node's writes fail. Restart it",
+        is_on_page=True,
     ),
     Limit(
         "Numbers of reads and lock renewals",
@@ -197,8 +206,9 @@ LIMITS = [
         "Epochs of a node, at least",
         EPOCH_LIMIT // 2 - restore._SPARE_EPOCHS,
         _BOOTS,
-        "The node stops at boot, with the advice to erase the board and flash it again",
+        "The node stops at boot. Erase and flash the board",
         "test_node_that_has_used_up_its_epochs_stops_until_it_is_erased",
+        is_on_page=True,
     ),
     Limit(
         "Sequence numbers of frames",
@@ -254,8 +264,9 @@ LIMITS = [
         "A counter in the store",
         _U32 // 2,
         _WRITES,
-        "`add` is rejected, with the reason",
+        "`add` is rejected",
         "test_add_counts_from_0_and_never_leaves_32_bits",
+        is_on_page=True,
     ),
     Limit(
         "Recently changed keys",
@@ -269,6 +280,7 @@ LIMITS = [
         _U32,
         Use("full load, with five keys in each write", 5 * _WRITES.per_s),
         "Watchers, hosts and the gateway miss changes on that node. Restart it",
+        is_on_page=True,
     ),
     Limit(
         "Serial numbers of key leases and of keys that expire",
@@ -296,6 +308,7 @@ LIMITS = [
         COUNTER_LIMIT,
         Use("time, in s", 1),
         "The node crashes, and restarts",
+        is_on_page=True,
     ),
     Limit(
         "The time of day",
@@ -303,6 +316,7 @@ LIMITS = [
         Use("time, in s", 1),
         f"It is unknown from {datetime.fromtimestamp(time_of_day.END_S, UTC).year} on",
         "test_time_is_unknown_once_it_has_left_the_range_of_the_zone_rules",
+        is_on_page=True,
     ),
     Limit(
         "SNTP's timestamps",
@@ -364,8 +378,9 @@ LIMITS = [
         "[Heap](internals.md#memory)",
         0,
         Use("the app. MicroPython also keeps each new name in pushed code until the next boot"),
-        "The app is stopped with advice, and started again",
+        "The app is restarted",
         "test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart",
+        is_on_page=True,
     ),
     Limit(
         "Memory for native code",
@@ -373,6 +388,7 @@ LIMITS = [
         Use("each start of an app that has such code"),
         "Its import raises `MemoryError`, until [the board is reset]"
         "(../reference/app-environment.md#what-a-run-leaves-behind)",
+        is_on_page=True,
     ),
     # The collector
     Limit(
@@ -394,6 +410,7 @@ LIMITS = [
         _U32,
         _per_second(_CLIENT_FRAMES_PER_S, "datagrams"),
         "The program on the host fails. Start it again",
+        is_on_page=True,
     ),
 ]
 
@@ -435,13 +452,13 @@ def _format_duration(limit: Limit) -> str:
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/design/limits.md."""
-    rows = []
-    for limit in LIMITS:
-        test = f"`{limit.test}`" if limit.test else ""
-        size = _format_size(limit.size)
-        rows.append((limit.name, size, limit.use.text, _format_duration(limit), limit.then, test))
+    rows = [
+        (limit.name, _format_size(limit.size), limit.use.text, _format_duration(limit), limit.then)
+        for limit in LIMITS
+        if limit.is_on_page
+    ]
     inputs = [(name, f"{size:,} {unit}") for name, size, unit in _INPUTS]
     return {
-        "limits": table(("what", "how many", "used up by", "lasts", "then", "test"), rows),
+        "limits": table(("what", "how many", "used up by", "lasts", "then"), rows),
         "inputs": table(("input", "at most"), inputs),
     }

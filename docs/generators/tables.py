@@ -99,13 +99,31 @@ def first_boards_tables() -> dict[str, str]:
 
 
 def specification_parts() -> dict[str, str]:
-    """Return {name: Markdown} for the generated parts of docs/design/specification.md."""
-    heads = ("bounds", "states", "CPU seconds", "result")
+    """Return {name: Markdown} for docs/design/specification.md, from spec/results.json.
+
+    That file is saved only if no search has found a violation, and each control has found one.
+    """
+    saved = json.loads(spec.RESULTS.read_text())
+
+    def searches(*parts: str) -> str:
+        rows = [
+            (name, row["bounds"], saved["controls"][name]["without"])
+            for part in parts
+            for name, row in saved[part].items()
+        ]
+        return table(("name", "bounds", "guard that the control removes"), rows)
+
+    guards = [f"- {guard}\n" for guard, row in saved["guards"].items() if not row["violated"]]
+    traces, mutants = saved["traces"], saved["mutants"]
     return {
-        "searches": table(("search", *heads, "control"), spec.search_rows("quick", "thorough")),
-        "simulations": table(("simulation", *heads, "control"), spec.search_rows("simulations")),
-        "guards": table(("without the guard", *heads), spec.unneeded_guard_rows()),
-        "traces": spec.traces_text(),
+        "searches": searches("quick", "thorough"),
+        "simulations": searches("simulations"),
+        "guards": "".join(guards),
+        "traces": (
+            f"TLC accepts the traces of {traces['scenarios']} scenarios and {traces['runs']} fuzz"
+            f" runs.\nIt detects {len(mutants['detected'])} of the core's {mutants['mutants']}"
+            " deliberate bugs, the *mutants*.\n"
+        ),
     }
 
 
@@ -202,13 +220,8 @@ def differences_parts() -> dict[str, str]:
 
 def fuzz_tables() -> dict[str, str]:
     """Return {name: Markdown} for the section on the simulator in docs/design/internals.md."""
-    total_shares = sum(profile.share for profile in PROFILES.values())
-    rows = []
-    for name, profile in PROFILES.items():
-        groups = [" or ".join(f"`{trait.name}`" for trait in group) for group in profile.choices]
-        rows.append((f"`{name}`", profile.share, profile.summary, "; ".join(groups)))
-    headings = "profile", f"runs of {total_shares}", "what it tries", "traits"
-    return {"fuzz profiles": table(headings, rows)}
+    rows = [(f"`{name}`", profile.summary) for name, profile in PROFILES.items()]
+    return {"fuzz profiles": table(("profile", "what it tries"), rows)}
 
 
 def _ram_results() -> dict:
@@ -221,35 +234,8 @@ def _ram_results() -> dict:
 def internals_tables() -> dict[str, str]:
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
     results = _ram_results()
-
-    def heap_row(case: str, text: str) -> tuple:
-        """Return the heap table's row for the measurement `case`, which `text` describes."""
-        measured = results[case]
-        held = "its whole budget" if measured["app_bytes"] else "only its code and data"
-        heap = f"{measured['heap_bytes'] / 1000:.0f} KB"
-        block = f"{measured['largest_block_bytes'] / 1024:.1f} KB"
-        allocation = f"{measured['largest_allocation_bytes']} bytes"
-        return f"`{case}`", text, heap, held, f"{measured['spare_kb']} KB", block, allocation
-
-    heap_rows = [
-        heap_row("ordinary", "one of three nodes, with few keys and one task"),
-        heap_row("ordinary_wifi", "the same with `app_wifi`"),
-        heap_row("ordinary_gateway", "the same, while it is the active gateway"),
-        heap_row("node", "a node that uses no router"),
-        heap_row("wifi", f"a node with `app_wifi`, and {chips.WIFI_TASKS} tasks"),
-        heap_row(
-            "gateway",
-            f"the active gateway, with five entities and {chips.GATEWAY_TASKS} task per node",
-        ),
-        heap_row("large", "one of 15 nodes, whose tasks pause"),
-        heap_row("weather", "the weather station, on an ordinary cluster's gateway"),
-        heap_row(
-            "web",
-            "two drivers and the web server microdot, with `app_wifi`, in an ordinary cluster",
-        ),
-        heap_row("table", "a display driver and a loop over 300 keys, in an ordinary cluster"),
-    ]
-    head = "case", "node", "heap", "held by the app", "lowest free memory reported"
+    plain_kb, wifi_kb = (results[case]["heap_bytes"] / 1000 for case in ("node", "wifi"))
+    heap = f"The heap has {plain_kb:.0f} KB, or {wifi_kb:.0f} KB on a node that may use a router.\n"
 
     operations = {
         "get": "`get`",
@@ -264,7 +250,7 @@ def internals_tables() -> dict[str, str]:
     }
     times = [(text, results["basics"][f"{name}_ms"]) for name, text in operations.items()]
     return {
-        "heap": table((*head, "largest block", "largest allocation"), heap_rows),
+        "heap": heap,
         "store times": table(("with a full store", "ms"), times),
     }
 
@@ -278,16 +264,17 @@ def home_assistant_parts() -> dict[str, str]:
         f"Those numbers assume five entries under `entities`: {size_list}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
+    return {"costs": costs}
 
+
+def entity_parts() -> dict[str, str]:
+    """Return {name: Markdown} for the entities in docs/reference/cluster-toml.md."""
     rows = [
         (f"`{name}`", _as_code(component.options))
         for name, component in home_assistant.COMPONENTS.items()
     ]
     common = _as_code(home_assistant.COMMON_OPTIONS)
-    return {
-        "costs": costs,
-        "options": table(("`component`", "options"), [("all", common), *rows]),
-    }
+    return {"options": table(("`component`", "options"), [("all", common), *rows])}
 
 
 def _as_code(words: str) -> str:
@@ -337,7 +324,7 @@ DOCUMENTS = {
     _DOCS / "reference" / "host-api.md": api.host_parts,
     _DOCS / "reference" / "testing-api.md": api.testing_parts,
     _DOCS / "reference" / "commands.md": commands.parts,
-    _DOCS / "reference" / "cluster-toml.md": settings.parts,
+    _DOCS / "reference" / "cluster-toml.md": lambda: settings.parts() | entity_parts(),
     _DOCS / "design" / "internals.md": lambda: internals_tables() | fuzz_tables(),
     _DOCS / "design" / "limits.md": limits.parts,
     FIRST_BOARDS: first_boards_tables,

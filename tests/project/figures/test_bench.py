@@ -83,7 +83,12 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
     row |= {"flash_mhz": 40, "failover": 777, "clusters": 777, "borne": True}
     row |= {"bytes_max": 777, "is_full": True, "sectors": 64, "erases": 100}
-    row |= dict.fromkeys(host.PUBLISHED_COLUMNS, 777)
+    row |= dict.fromkeys(host.PUBLISHED_COLUMNS, 777) | {"job": "`raftnow get`", "store": "full"}
+    summarized = (
+        "minutes lost_idle deaths lost_in_deaths elections locks_lost log_entries same_channel_s"
+        " other_channel_s seconds sleep_ms longest_gap most_late"
+    )
+    row |= dict.fromkeys(summarized.split(), 777)
 
     for name in report.BENCHMARKS:
         (tmp_path / (name + ".json")).write_text(json.dumps([row]))
@@ -99,6 +104,7 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     assert "| 777 writes/s |" in readme.read_text()
     assert "777 clusters of 5 nodes" in guide.read_text()
     assert "](plots/latency.svg)" in page.read_text()
+    assert "| `raftnow get` |  | 777/777 |" in page.read_text()
     drawn = (tmp_path / "plots" / "latency.svg").read_text(encoding="utf-8")
     assert drawn == plots.draw(plots.PLOTS["latency"], [row])
     assert "777" in drawn

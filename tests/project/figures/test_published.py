@@ -63,10 +63,11 @@ def published_rows(benchmark):
 
 
 @pytest.mark.parametrize(
-    "name, costs_file", [("latency", COSTS), ("old_boards", OLD_COSTS)], ids=["young", "old"]
+    "age, costs_file", [("young", COSTS), ("old", OLD_COSTS)], ids=["young", "old"]
 )
-def test_write_latency_is_as_published(name, costs_file):
-    published = next(row for row in published_rows(name) if row["nodes"] == "5")
+def test_write_latency_is_as_published(age, costs_file):
+    rows = published_rows("flash_speed")
+    published = next(row for row in rows if (row["age"], row["flash_mhz"]) == (age, "40"))
 
     (measured,) = chip.latency(nodes=(5,), costs_file=costs_file)
     for column in "leader_median", "follower_median", "leader_idle", "follower_idle":

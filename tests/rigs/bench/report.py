@@ -79,17 +79,22 @@ def write_documents(
         names = " ".join(missing)
         raise UserError(f"{document.name} was not updated: first run 'make bench NAME=\"{names}\"'")
     rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
-    rows["host"] = [{name: row[name] for name in host.PUBLISHED_COLUMNS} for row in rows["host"]]
 
     sections = []
     for name, function in BENCHMARKS.items():
-        sections.append(f"### {name}\n\n{inspect.getdoc(function)}\n")
+        if name == "old_boards":  # Its rows are in the section on flash_speed.
+            continue
+        sections.append(f"### {name}\n")
+        if name in _OWN_SECTIONS:
+            sections.append(_OWN_SECTIONS[name](rows))
+            continue
+        sections.append(f"{inspect.getdoc(function)}\n")
         if name in plots.PLOTS:
             plot = plots.PLOTS[name]
             image = f"plots/{name}.svg"
             (document.parent / "plots").mkdir(exist_ok=True)
             (document.parent / image).write_text(plots.draw(plot, rows[name]), encoding="utf-8")
-            sections.append(f"![{plot.title}: a plot of the table below]({image})\n")
+            sections.append(f"![{plot.title}]({image})\n")
         sections.append(_markdown_table(rows[name]))
 
     results = {"results": "\n".join(sections)}
@@ -100,6 +105,107 @@ def write_documents(
     guide.write_text(markup.with_parts(guide, guide.read_text(), clusters))
     lifetimes = {"wear": wear.lifetimes(rows["flash_wear"])}
     reference.write_text(markup.with_parts(reference, reference.read_text(), lifetimes))
+
+
+def _flash_speed_section(rows: dict[str, list[dict]]) -> str:
+    merged = [
+        {"age": age} | {column: value for column, value in row.items() if column != "nodes"}
+        for age, name in (("young", "flash_speed"), ("old", "old_boards"))
+        for row in rows[name]
+    ]
+    return (
+        "Five nodes, with the flash at 40 MHz, and at 80 MHz by the setting `fast_flash`.\n"
+        "`committed` is for eight tasks per node, and `failover` is the median time to a new leader"
+        " at 5 % loss.\n\n"
+        "A board is `old` from 12.4 days after its boot, when [its times move to the heap]"
+        "(../design/internals.md#memory).\n"
+        "The cost table for those rows is measured with a clock of five years.\n\n"
+    ) + _markdown_table(merged)
+
+
+def _shared_channel_section(rows: dict[str, list[dict]]) -> str:
+    most = {row["nodes"]: row["clusters"] for row in rows["shared_channel"] if row["borne"]}
+    figures = ", or ".join(f"{count} clusters of {nodes} nodes" for nodes, count in most.items())
+    return (
+        f"One channel without other traffic bears {figures}, if each writes twice a second.\n"
+        "That means no election, no failed write, and a tenth of the leader's time left for its"
+        " app.\nOne cluster is measured, and the others replay the frames of a lone cluster.\n"
+    )
+
+
+def _lock_retention_section(rows: dict[str, list[dict]]) -> str:
+    runs = rows["lock_retention"]
+    minutes, idle, deaths, lost = (
+        sum(run[column] for run in runs)
+        for column in ("minutes", "lost_idle", "deaths", "lost_in_deaths")
+    )
+    return (
+        f"With {runs[0]['nodes']} nodes, the default TTL and a loss of up to"
+        f" {100 * max(run['loss'] for run in runs):g} %, a running holder loses {idle} locks in"
+        f" {minutes:g} minutes without failures, and {lost} in {deaths} power cuts of the leader.\n"
+        "With heavy loss, an election can still take long enough to cost a lock.\n"
+    )
+
+
+def _router_outage_section(rows: dict[str, list[dict]]) -> str:
+    def most(column: str) -> float:
+        return max(row[column] for row in rows["router_outage"])
+
+    return (
+        f"A cluster with an MQTT gateway is without its router for {most('minutes'):g} minutes,"
+        " while every node holds a lock with the default TTL.\n"
+        "It has three nodes (all on, one off, or in a row) or nine.\n"
+        f"That costs {most('elections')} elections, {most('locks_lost')} locks and"
+        f" {most('log_entries')} log entry, which dismisses the gateway.\n"
+        "`has_quorum` can be false for less than an election timeout, if a follower begins a"
+        " pre-vote while the leader sweeps.\n"
+        f"A gateway is active within {most('same_channel_s')} s of the router's return, or"
+        f" {most('other_channel_s')} s if the router has moved to channel 6, 11 or 13.\n"
+    )
+
+
+def _sleeping_apps_section(rows: dict[str, list[dict]]) -> str:
+    def most(column: str) -> float:
+        return max(row[column] for row in rows["sleeping_apps"])
+
+    return (
+        f"Three nodes hold a lock each for {most('seconds'):g} s, while their apps loop over"
+        f" `time.sleep_ms` of up to {most('sleep_ms')} ms.\n"
+        f"Heartbeats are at most {most('longest_gap')} ms apart.\n"
+        f"A sleep overruns by at most {most('most_late')} ms, partly because the simulator resumes"
+        " an app only every 10 ms.\n"
+    )
+
+
+def _host_section(rows: dict[str, list[dict]]) -> str:
+    """Return a row for each job. Of the jobs that only print their help, two are shown."""
+    cells: dict[str, dict[str, str]] = {}
+    for row in rows["host"]:
+        job, store, wall_ms, cpu_ms = (row[column] for column in host.PUBLISHED_COLUMNS)
+        if "--help" not in job or job in ("`esptool --help`", "`raftnow --help`"):
+            cells.setdefault(job, {})[store or "empty"] = f"{wall_ms}/{cpu_ms}"
+    lines = [(job, times.get("empty", ""), times.get("full", "")) for job, times in cells.items()]
+    return (
+        "Each cell has the ms that you wait, and the ms of processor time without the cluster's.\n"
+        "The cluster is a demo of five nodes, in real time.\n"
+        "Only a command's time includes the start of Python, and some commands wait on purpose.\n"
+        "Calls, `--help`, `get a` and `set` have the median of five runs, a `Simulation` that of"
+        " three, and the rest one run.\n"
+        "On each of a `Simulation`'s five nodes, sensor.py writes every 10 s, and poll.py reads its"
+        " own copy 20 times a second.\n"
+        '`make bench NAME=host ARGS="--baseline FOLDER"` compares with another checkout.\n\n'
+    ) + markup.table(("job", "one key, or no cluster", "full store"), lines)
+
+
+# These benchmarks are summarized on the page. The others show their docstring and all their rows.
+_OWN_SECTIONS = {
+    "flash_speed": _flash_speed_section,
+    "shared_channel": _shared_channel_section,
+    "lock_retention": _lock_retention_section,
+    "router_outage": _router_outage_section,
+    "sleeping_apps": _sleeping_apps_section,
+    "host": _host_section,
+}
 
 
 def _key_figures(rows: dict[str, list[dict]]) -> str:

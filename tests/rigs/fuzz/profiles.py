@@ -1,4 +1,11 @@
-"""The kinds of fuzz runs, and how a seed chooses one and its traits."""
+"""The kinds of fuzz runs, and how a seed chooses one and its traits.
+
+Traits come in groups of alternatives, and a run has one of each group. In a run of 30 s or more,
+the seed picks them. A shorter run has each group's first trait, which is the default.
+
+`make sim ONLY=timed,endurance,loss` has the traits `timed` and `endurance`, and the fault `loss`.
+The other groups keep their defaults, so that run is also `small`.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -75,8 +82,16 @@ def _new_provisioning(plan: Plan) -> Run:
     return ProvisioningRun(plan)
 
 
+# timed: the nodes' work takes as long as on an ESP32.
 _TIMINGS = [Trait("instant", 1), Trait("timed", 1, mhz=MHZ)]
+# large: 12 to 20 nodes, unless the last phase has sizes of its own.
 _SIZES = [Trait("small", 49), Trait("large", 1, sizes=_LARGE)]
+# What follows the run's random faults:
+# - endurance: the cluster must stay available under mild faults.
+# - long: the same, for longer than any of the nodes' timers.
+# - partial_mesh: some links stay missing or one-way. Every node must still be able to write.
+# - scarce_airtime: the same, but the cluster may use only 1 % of the airtime, which its heartbeats
+#   and their copies exceed.
 _LAST_PHASES = [
     Trait("plain", 60),
     Trait("endurance", 27, last_phase=partial(endurance.last_phase, endurance.SHORT_S)),
@@ -103,11 +118,15 @@ _LAST_PHASES = [
         last_phase=partial_mesh.last_phase,
     ),
 ]
+# old: journals of few sectors, very frequent boots, and counters that are about to wrap.
 _AGES = [Trait("young", 4), Trait("old", 1, new_faults=OldNodeFaults)]
+# expiry: the apps also use keys that expire, lock timeouts and events.
 _APPS = [
     Trait("calls", 1, new_world=_world_factory(api_runs.ApiRun)),
     Trait("expiry", 2, new_world=_world_factory(expiry_runs.ExpiryRun), sizes=_CHEAP),
 ]
+# router: the router fails and returns.
+# overload: nodes write and read without a pause, while groups of them lose power.
 _LOADS = [
     Trait(
         "router",

@@ -69,5 +69,5 @@ def test_each_page_that_names_ticks_ms_to_apps_names_ticks_diff():
         name for name, text in pages.items() if "ticks_ms" in text and "ticks_diff" not in text
     ]
 
-    # These two are about the firmware's own clock.
-    assert sorted(lacking) == ["change-raftnow.md", "limits.md"]
+    # This one is about the firmware's own clock.
+    assert sorted(lacking) == ["change-raftnow.md"]
