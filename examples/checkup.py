@@ -1,4 +1,4 @@
-"""The app for checking real boards by hand: see docs/how-to/hardware-checklist.md.
+"""The app for checking real boards by hand: see docs/how-to/selftest.md.
 
 The holder of a lock lights its LED, and counts. The holder's BOOT button makes the app hang, so the
 firmware has to switch the LED off before another board may light its own. This app writes often

@@ -14,13 +14,10 @@ DOCUMENT = ROOT / "ARCHITECTURE.md"
 _FOLDERS = (*FOLDERS, *HOST_FOLDERS, "tests")
 _COLUMNS = ("board", "host", "tests")
 
-# How much a part is needed, and how far it has been tried. The document explains these words.
+# How much a part is needed. The document explains these words.
 ESSENTIAL = "**essential**"
 BUILT_IN = "built in"
 OPTIONAL = "optional"
-_EMULATOR = "emulator"
-_VIRTUAL = "virtual boards"
-_HOST = "host"
 
 
 class Part(NamedTuple):
@@ -28,16 +25,14 @@ class Part(NamedTuple):
 
     name: str
     need: str
-    tried: str
     paths: str
 
 
 PARTS = (
-    Part("Raft", ESSENTIAL, _EMULATOR, "raft tests/raft"),
+    Part("Raft", ESSENTIAL, "raft tests/raft"),
     Part(
         "The node: store, journal, radio, main loop",
         ESSENTIAL,
-        _EMULATOR,
         """
         boot.py raftnow/__init__.py firmware/__init__.py firmware/assemble.py firmware/auth.py
         firmware/frame_types.py firmware/interfaces.py firmware/main.py
@@ -45,22 +40,20 @@ PARTS = (
         tests/firmware
         """,
     ),
-    Part("The collector", ESSENTIAL, _EMULATOR, "collector tests/collector"),
+    Part("The collector", ESSENTIAL, "collector tests/collector"),
     Part(
         "The client",
         ESSENTIAL,
-        _EMULATOR,
         """
         client raftnow/_cryptolib.py
         tests/client
         """,
     ),
-    Part("The observer", ESSENTIAL, _EMULATOR, "client/observer tests/client/observer"),
-    Part("The viewer", ESSENTIAL, _EMULATOR, "host_ui tests/host_ui"),
+    Part("The observer", ESSENTIAL, "client/observer tests/client/observer"),
+    Part("The viewer", ESSENTIAL, "host_ui tests/host_ui"),
     Part(
         "Building and flashing",
         ESSENTIAL,
-        _EMULATOR,
         """
         tools/build.py tools/rates.py tools/image tools/flasher
         tests/tools/image tests/tools/flasher
@@ -69,7 +62,6 @@ PARTS = (
     Part(
         "Commands, status and backups",
         BUILT_IN,
-        _VIRTUAL,
         """
         raftnow/__main__.py tools/__init__.py tools/cli tools/admin
         tests/tools/cli tests/tools/admin
@@ -78,7 +70,6 @@ PARTS = (
     Part(
         "The USB link",
         BUILT_IN,
-        _EMULATOR,
         """
         firmware/board/usb_tap.py client/usb
         tests/firmware/test_usb_tap.py tests/firmware/virtual/test_usb_link.py
@@ -88,7 +79,6 @@ PARTS = (
     Part(
         "Relaying",
         BUILT_IN,
-        _VIRTUAL,
         """
         firmware/node/relay.py firmware/node/uplink.py
         tests/firmware/node/test_relay.py tests/firmware/simulated/test_relay.py
@@ -98,7 +88,6 @@ PARTS = (
     Part(
         "Services: locks, expiry, channels, time of day, faults",
         BUILT_IN,
-        _VIRTUAL,
         """
         firmware/services client/config/time_of_day.py
         client/operations/faults.py tools/admin/saved_time.py
@@ -109,7 +98,6 @@ PARTS = (
     Part(
         "Apps: their API, delivery and rollback",
         BUILT_IN,
-        _EMULATOR,
         """
         firmware/api firmware/apps firmware/board/board_runner.py firmware/board/app_espnow.py
         firmware/board/app_mount.py firmware/board/app_time.py firmware/board/stopper.py
@@ -120,7 +108,6 @@ PARTS = (
     Part(
         "Pushed settings",
         BUILT_IN,
-        _EMULATOR,
         """
         firmware/apps/settings.py
         firmware/apps/settings_files.py
@@ -133,7 +120,6 @@ PARTS = (
     Part(
         "Wi-Fi, and an app's sockets",
         OPTIONAL,
-        _EMULATOR,
         """
         firmware/wifi firmware/apps/wlan.py firmware/board/wifi.py firmware/board/app_network.py
         firmware/board/app_server.py firmware/board/app_socket.py firmware/board/app_tls.py
@@ -145,7 +131,6 @@ PARTS = (
     Part(
         "Home Assistant",
         OPTIONAL,
-        _EMULATOR,
         """
         firmware/home_assistant
         firmware/config/gateway.py
@@ -161,20 +146,18 @@ PARTS = (
         tests/tools/demo/test_gateway.py
         """,
     ),
-    Part("The self-test", OPTIONAL, _EMULATOR, "tools/selftest tests/tools/selftest"),
+    Part("The self-test", OPTIONAL, "tools/selftest tests/tools/selftest"),
     Part(
         "The simulator, the lessons and the demo",
         OPTIONAL,
-        _HOST,
         "tools/sim tools/demo tests/tools/sim tests/tools/demo",
     ),
     Part(
         "Simulated boards for apps",
         OPTIONAL,
-        _HOST,
         "tools/board_sim raftnow/testing.py tests/tools/board_sim",
     ),
-    Part("Test rigs, shared test code, checks of the docs", "not shipped", "", "tests"),
+    Part("Test rigs, shared test code, checks of the docs", "not shipped", "tests"),
 )
 
 
@@ -192,10 +175,10 @@ def parts() -> dict[str, str]:
     rows = []
     for part, counts in lines.items():
         cells = [_rounded(counts[column]) for column in _COLUMNS]
-        rows.append((part.name, part.need, *cells, part.tried))
+        rows.append((part.name, part.need, *cells))
     totals = sum(lines.values(), Counter[str]())
-    rows.append(("**All**", "", *(_rounded(totals[column]) for column in _COLUMNS), ""))
-    heads = "part", "need", "on the board", "on the host", "in the tests", "tried on"
+    rows.append(("**All**", "", *(_rounded(totals[column]) for column in _COLUMNS)))
+    heads = "part", "need", "on the board", "on the host", "in the tests"
     return {"sizes": sizes, "parts": table(heads, rows)}
 
 

@@ -46,10 +46,10 @@ def contents_parts() -> dict[str, str]:
     sections = []
     for entry in tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"]:
         for title, pages in entry.items():
-            is_section = isinstance(pages, list)  # Otherwise the entry is a single page.
-            # docs/README.md already lists the tutorial at its top.
-            if is_section and title != "Tutorial":
-                sections.append(_section(title, pages, level=2))
+            if isinstance(pages, list):  # Otherwise the entry is a single page.
+                # docs/README.md already lists the tutorial at its top.
+                others = [section for section in pages if "Tutorial" not in section]
+                sections.append(_section(title, others, level=2))
     return {"contents": "\n".join(sections)}
 
 
@@ -90,12 +90,13 @@ def first_boards_tables() -> dict[str, str]:
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
         picture = "".join("#" if is_on else "." for is_on in steps)
         rows.append((state, f"`{picture}`"))
+    return {"patterns": table(("the board", "its LED, for two seconds"), rows)}
 
+
+def address_parts() -> dict[str, str]:
+    """Return {name: Markdown} for docs/how-to/custom-firmware.md."""
     offsets = [(kind.name, f"`0x{kind.offset:x}`") for kind in images.KINDS.values()]
-    return {
-        "patterns": table(("the board", "its LED, for two seconds"), rows),
-        "addresses": table(("chip", "address"), offsets),
-    }
+    return {"addresses": table(("chip", "address"), offsets)}
 
 
 def specification_parts() -> dict[str, str]:
@@ -191,7 +192,7 @@ def _heap_details() -> str:
         f" {chips.WIFI_TASKS} with `app_wifi`. A gateway's has {chips.GATEWAY_TASKS} on every node,"
         " because an old gateway cannot keep up with eight on each.\n"
         f"- In a cluster of 15 nodes, the worst case leaves the app {fewer_kb} KB less.\n"
-        "- An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
+        "- An open [USB link](../how-to/links-and-range.md#the-usb-link) borrows up to"
         f" {usb_tap.TAP_BYTES / 1024:g} KB, which the node still reports as free."
         f" The link opens only on a node with {usb_tap.NEEDS_BYTES // 1024} KB free.\n"
         f"- [Sockets](#sockets) take {sockets_kb:.1f} KB if an app uses them."
@@ -328,6 +329,7 @@ DOCUMENTS = {
     _DOCS / "design" / "internals.md": lambda: internals_tables() | fuzz_tables(),
     _DOCS / "design" / "limits.md": limits.parts,
     FIRST_BOARDS: first_boards_tables,
+    _DOCS / "how-to" / "custom-firmware.md": address_parts,
     SPECIFICATION: specification_parts,
     ANSWERS: answers_tables,
     APP_ENVIRONMENT: lambda: app_environment_parts() | differences_parts(),

@@ -1,7 +1,7 @@
 """How many failures a cluster tolerates, given which voters are in each other's range.
 
 The remaining voters count as enough only if one of them reaches a majority directly. An election
-that needs relay nodes can take minutes (docs/how-to/extend-the-range.md).
+that needs relay nodes can take minutes (docs/how-to/links-and-range.md).
 """
 
 from collections.abc import Collection

@@ -1,4 +1,4 @@
-"""Commands for the nodes' settings: docs/how-to/change-settings.md."""
+"""Commands for the nodes' settings: docs/how-to/manage-a-cluster.md."""
 
 import typer
 

@@ -1,4 +1,4 @@
-"""Three virtual boards in a row (docs/how-to/extend-the-range.md)."""
+"""Three virtual boards in a row (docs/how-to/links-and-range.md)."""
 
 import pytest
 

@@ -1,7 +1,7 @@
 """A last phase in which some links stay missing, as in a real building, and every node must write.
 
 All other checks of liveness first heal the links. Here the nodes stand at random places, and their
-two-way links alone meet the limits of docs/how-to/extend-the-range.md. Some of the other links work
+two-way links alone meet the limits of docs/how-to/links-and-range.md. Some of the other links work
 in one direction. They can only mislead a node, and must not keep it from being served.
 
     range   In the end, every node can write, also after a power cut.

@@ -1,4 +1,4 @@
-"""`make spec`, and the tables in docs/design/specification.md."""
+"""`make spec`, and its results in spec/results.json."""
 
 import json
 import time
@@ -174,45 +174,3 @@ def _verdict(row: dict) -> str:
     if is_exhaustive:
         return "no violation"
     return f"no violation in a **simulation** (seed {row['seed']})"
-
-
-def _table_cells(row: dict) -> tuple:
-    return row["bounds"], format(row["states"], ","), row["cpu_s"], _verdict(row)
-
-
-def search_rows(*parts: str) -> list[tuple]:
-    """Return (name, bounds, states, CPU seconds, result, control) for the saved `parts`."""
-    saved = json.loads(RESULTS.read_text())
-    rows = []
-    for part in parts:
-        for name, row in saved[part].items():
-            control = saved["controls"][name]
-            guard = control["without"]
-            rows.append((name, *_table_cells(row), f'without "{guard}", {_verdict(control)}'))
-    return rows
-
-
-def unneeded_guard_rows() -> list[tuple]:
-    """Return a row for each guard whose removal caused no violation in the saved results.
-
-    A row is (guard, bounds, states, CPU seconds, result).
-    """
-    saved = json.loads(RESULTS.read_text())
-    return [
-        (guard, *_table_cells(row)) for guard, row in saved["guards"].items() if not row["violated"]
-    ]
-
-
-def traces_text() -> str:
-    """Return the saved results of trace validation, as Markdown."""
-    saved = json.loads(RESULTS.read_text())
-    traces = saved["traces"]
-    detected = len(saved["mutants"]["detected"])
-    total = saved["mutants"]["mutants"]
-    return (
-        f"All {traces['events']} events of {traces['scenarios']} scenarios"
-        f" and {traces['runs']} fuzz runs (from seed {traces['first_seed']}) were accepted.\n"
-        f"Left out are {', '.join(f'`{name}`' for name in traces['left_out'])}.\n\n"
-        f"Trace validation alone detects {detected} of the core's {total} mutants. "
-        "[results.json](../../spec/results.json) names them.\n"
-    )

@@ -100,7 +100,7 @@ class Report(Findings):
 
 
 def to_json(report: Report) -> str:
-    """Return `report` as one line of JSON, with the keys of docs/reference/status-json.md."""
+    """Return `report` as one line of JSON, with the keys of docs/reference/health.md."""
     values = _select(KEYS, report)
     if not report["has_store"]:
         values["locks"] = values["ephemeral_keys"] = None

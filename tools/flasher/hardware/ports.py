@@ -90,7 +90,7 @@ def _require_boards(
             advice += ". If this is WSL 2, also attach it with usbipd on Windows"
         raise BoardError(
             f"no board found: {advice}. If that does not help, see 'If no board is found' in"
-            f" docs/tutorial/first-boards.md\n{left_out_text(path)}".rstrip()
+            f" docs/how-to/troubleshooting.md\n{left_out_text(path)}".rstrip()
         )
     if len(found) > 1 and not want_all:
         advice = f"select one with {option('--port', 'PORT')}"
