@@ -27,6 +27,7 @@ NOT_RUN = (
     r"demo|app push|flash|update|logs|selftest|voter|lesson \w|cluster (rebuild|destroy)"
     r"|use-port|fault \S+[.]faults"
 )
+FILES = "app.py", "other.py", "hardware.py", "file", "weather", "remote"
 # Commands that read a file, and take no --cluster.
 CLUSTERLESS = {"replay", "check", "play", "lesson"}
 
@@ -53,7 +54,7 @@ def check_command(words):
         for line in re.findall(r"bin/(?:python -m tests.)?((?:raftnow|rigs) .*)", done.stdout):
             command, _, _on_failure = line.partition(" || ")
             check_command(shlex.split(command))
-    elif words[0] in ("raftnow", "rigs"):
+    elif words[0] in ("raftnow", "rigs") and words[1:] != ["--help"]:
         command = parser_of(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
         # Descend through the command groups, such as `cluster` in `raftnow cluster rebuild`.
@@ -72,7 +73,7 @@ def check_command(words):
 def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     # Some arguments are file names. Create those files, because the parser checks that they exist.
-    for name in ("app.py", "hardware.py", "file", "weather", "remote", *python_files(ROOT / page)):
+    for name in (*FILES, *python_files(ROOT / page)):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
     for name in libraries.EXAMPLES:
