@@ -1,4 +1,4 @@
-"""The app for the last step of docs/how-to/selftest.md, which tries `cluster.output`.
+"""Tries `cluster.output`, for the last step of the checklist in docs/how-to/selftest.md.
 
 Each board first lights its LED for 3 s. From then on, it writes a bright duty, and leaves the lock
 at once. So the firmware writes the duty 0 within the same period, and the chip must not drop that.

@@ -26,4 +26,4 @@ body:
     id: checklist
     attributes:
       label: The checklist, and anything else
-      description: If you have tried docs/how-to/selftest.md, which steps failed, and what did you see?
+      description: If you have tried the checklist in docs/how-to/selftest.md, which steps failed, and what did you see?

@@ -35,7 +35,7 @@ _EPOCH_RECORD_BYTES = records.HEAD + 8 + records.FOOT
 _BOOTS_PER_SECTOR = (ring_storage.SECTOR - ring_storage._RECORDS) // _EPOCH_RECORD_BYTES
 # ESP-IDF's NVS has 126 entries in each of its six sectors. A wake-up writes three entries.
 _NVS_BOOTS = 6 * 126 * records.ENDURANCE // 3
-_REBUILD = "[Rebuild the cluster](../how-to/recover-a-cluster.md)"
+_REBUILD = "[Rebuild the cluster](../how-to/recover-a-cluster.md#rebuild-a-cluster)"
 
 
 @dataclass(frozen=True)

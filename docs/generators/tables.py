@@ -236,7 +236,7 @@ def internals_tables() -> dict[str, str]:
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
     results = _ram_results()
     plain_kb, wifi_kb = (results[case]["heap_bytes"] / 1000 for case in ("node", "wifi"))
-    heap = f"The heap has {plain_kb:.0f} KB, or {wifi_kb:.0f} KB on a node that may use a router.\n"
+    heap = f"That heap has {plain_kb:.0f} KB, or {wifi_kb:.0f} KB if the node may use a router.\n"
 
     operations = {
         "get": "`get`",

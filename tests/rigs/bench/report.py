@@ -218,13 +218,13 @@ def _key_figures(rows: dict[str, list[dict]]) -> str:
         name = "ESP32" if row["flash_mhz"] == FLASH_MHZ else "with `fast_flash`"
         columns[name] = row
     figures = (
-        ("Write at a follower, median", "latency", "follower_median", "ms"),
-        ("Peak throughput", "throughput", "committed", "writes/s"),
-        ("New leader at 5 % frame loss, median", "failover", "failover", "ms"),
+        ("Write at a follower, median", "follower_median", "ms"),
+        ("Peak throughput", "committed", "writes/s"),
+        ("New leader at 5 % frame loss, median", "failover", "ms"),
     )
     lines = []
-    for text, linked_benchmark, column, unit in figures:
-        link = f"[{text}](docs/reference/benchmarks.md#{linked_benchmark})"
+    for text, column, unit in figures:
+        link = f"[{text}](docs/reference/benchmarks.md#flash_speed)"
         lines.append([link, *(f"{row[column]:.0f} {unit}" for row in columns.values())])
     return markup.table(["Five nodes", *columns], lines)
 
