@@ -6,7 +6,6 @@ is {row: [wall time, processor time]} in seconds.
 
 import asyncio
 import contextlib
-import itertools
 import json
 import sys
 import time
@@ -72,11 +71,11 @@ async def fill() -> None:
         with _timed(f"{KEYS} writes, one by one"):
             for number in range(KEYS):
                 await cluster.set(_key(number), _FIRST_VALUE)
-        for number in itertools.count(KEYS):
-            try:
+        number = KEYS
+        with contextlib.suppress(raftnow.StoreFull):
+            while True:
                 await cluster.set(_key(number), _FIRST_VALUE)
-            except raftnow.StoreFull:
-                break
+                number += 1
         assert number >= KEYS + _SPARE_KEYS
         for spare in range(number - _SPARE_KEYS, number):
             await cluster.delete(_key(spare))
