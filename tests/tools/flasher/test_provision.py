@@ -7,8 +7,8 @@ import pytest
 
 from raftnow.client.errors import UserError
 from raftnow.tools.flasher import BoardError
-from raftnow.tools.flasher.hardware.provision import config_of, provision
-from raftnow.tools.flasher.installation import CONFIG, compiled_app
+from raftnow.tools.flasher.hardware.provision import config_of, own_scripts, provision
+from raftnow.tools.flasher.installation import CONFIG, compiled_app, start_files
 from tests.rigs.unix_port.interpreter import micropython
 
 START_FILES = {"/boot.py": b"begin()", "/main.py": b"start()"}
@@ -89,3 +89,20 @@ def test_missing_or_oversized_app_is_rejected(tmp_path):
     path.write_text(f"async def main(cluster):\n    return {'long' * 14000!r}\n")
     with pytest.raises(UserError, match="KB when compiled, and boards accept 52 KB"):
         compiled_app(path)
+
+
+@pytest.mark.parametrize("line_end", [b"\n", b"\r\n"], ids=["Unix", "Windows"])
+def test_next_release_does_not_take_these_start_files_for_a_users_work(monkeypatch, line_end):
+    """After a change of boot.py or main.py, add its digest to `_RELEASED_START_FILES`."""
+    installed = {path: data.replace(b"\r\n", b"\n") for path, data in start_files().items()}
+    board = FakeBoard({path: data.replace(b"\n", line_end) for path, data in installed.items()})
+    monkeypatch.setattr(f"{own_scripts.__module__}.start_files", lambda: START_FILES)
+
+    assert own_scripts(board, board.files()) == {}
+
+
+def test_start_file_with_one_more_line_is_a_users_work():
+    edited = start_files()["/boot.py"] + b"import webrepl\n"
+    board = FakeBoard(start_files() | {"/boot.py": edited})
+
+    assert own_scripts(board, board.files()) == {"/boot.py": edited}

@@ -48,9 +48,11 @@ _BLANK_BOOT = b"""\
 #import webrepl
 #webrepl.start()
 """
-# The SHA-256 of the start files that earlier releases have installed. They are no user's work.
-_EARLIER_START_FILES = {
-    "46a1c3e7233125a47cdd040fb5b69437f26f892ffa0fce98ab2e5082644e3643",  # boot.py
+# The SHA-256 of each start file that a release installs, this one included. Never remove one.
+_RELEASED_START_FILES = {
+    "46a1c3e7233125a47cdd040fb5b69437f26f892ffa0fce98ab2e5082644e3643",  # boot.py, before 0.1.0
+    "303117034b95acfd6fc1fc89c0b41c4f13df28b36dc51ca1cc4369d2919f9ebe",  # boot.py
+    "1d4215d00703cf0903b7fa344ee0ab300d116ff510810a2892ddad002e02c5de",  # main.py
 }
 # A script that runs on a board, and prints the fields of BoardIdentity as a JSON list, after its
 # length: native USB can drop output. The running application has a header of 24 bytes, segments
@@ -184,12 +186,14 @@ def own_scripts(board: Repl, paths: Collection[str]) -> Files:
         if path in paths and not board.holds(path, data)
     ]
     scripts = {path: board.read(path) for path in (*changed, APP_SOURCE) if path in paths}
-    blank = _BLANK_BOOT, BLANK_MAIN.encode()
-    return {
-        path: data
-        for path, data in scripts.items()
-        if data not in blank and sha256(data).hexdigest() not in _EARLIER_START_FILES
-    }
+    return {path: data for path, data in scripts.items() if not _is_stock(data)}
+
+
+def _is_stock(script: bytes) -> bool:
+    """Return whether MicroPython or a release of raftnow has put `script` on a board."""
+    script = script.replace(b"\r\n", b"\n")  # On Windows, git converts the line endings.
+    is_blank = script in (_BLANK_BOOT, BLANK_MAIN.encode())
+    return is_blank or sha256(script).hexdigest() in _RELEASED_START_FILES
 
 
 def pushed_modules(board: Repl, number: int) -> dict[str, bytes]:
