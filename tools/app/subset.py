@@ -73,6 +73,7 @@ _KEYWORDS = {
     "bytearray": (),
     "bytes": (),
     "int": (),
+    "map": (),
     "str": (),
     "zip": (),
 }
