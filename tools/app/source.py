@@ -101,9 +101,7 @@ def parse_file(path: Path) -> ast.Module:
     """
     source = read(path)
     try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
-            tree = parse(files.decode(source).encode())
+        tree = parse(files.decode(source).encode())
     except SyntaxError as error:
         raise error_at(path, error.lineno, f"{type(error).__name__}: {error.msg}") from None
     except ValueError as error:  # The file is not UTF-8, or contains a zero byte.
@@ -122,13 +120,16 @@ def parse_file(path: Path) -> ast.Module:
 def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
     """Do what `ast.parse` does, but accept `array("H", 0 for _ in range(9))`, as MicroPython does.
 
+    It prints no warnings, because CPython has some for code that works on a board, such as "\\d".
+
     Raises:
         SyntaxError, ValueError: As for `ast.parse`.
     """
     lines = source.splitlines(keepends=True)
     while True:
         try:
-            return ast.parse(b"".join(lines), file)
+            with warnings.catch_warnings(action="ignore", category=SyntaxWarning):
+                return ast.parse(b"".join(lines), file)
         except SyntaxError as error:
             if not _parenthesize_generator(lines, error):
                 raise

@@ -13,7 +13,6 @@ import sys
 import time
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
 from functools import cache, lru_cache, partial
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -279,11 +278,6 @@ class Modules:
         stream.write(sep.join(map(str, values)) + end)
 
 
-def _without_syntax_warnings() -> AbstractContextManager[None]:
-    """Hide CPython's warnings about code that works on a board, such as `return` in `finally`."""
-    return warnings.catch_warnings(action="ignore", category=SyntaxWarning)
-
-
 @lru_cache(maxsize=64)
 def _compile_app(source: bytes, file: str) -> CodeType:
     """Compile an app's module, with the simulator's checks inserted.
@@ -291,8 +285,7 @@ def _compile_app(source: bytes, file: str) -> CodeType:
     `FakeChip.checkpoint` goes at the start of each `except` block, `finally` block and one-line
     `while` body. A native function becomes a plain one.
     """
-    with _without_syntax_warnings():
-        tree = parse(source, file)
+    tree = parse(source, file)
     for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             node.decorator_list = evaluated_decorators(node)
@@ -319,7 +312,8 @@ def _compile_app(source: bytes, file: str) -> CodeType:
             block.insert(0, ast.copy_location(call, block[0]))
 
     try:
-        with _without_syntax_warnings():
+        # CPython warns of code that works on a board, such as `return` in a `finally` block.
+        with warnings.catch_warnings(action="ignore", category=SyntaxWarning):
             return compile(ast.fix_missing_locations(tree), file, "exec", _NO_HINTS)
     except SyntaxError as error:
         # CPython rejects some code that mpy-cross accepts, such as `await` in a generator.
