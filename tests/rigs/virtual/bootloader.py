@@ -6,6 +6,9 @@ from unittest.mock import patch
 
 from esp32_mock_bootloader import protocol, server
 
+# The mock has one flash id for all its sessions, and the flasher talks to several boards at once.
+_FLASH_ID_LOCK = threading.Lock()
+
 
 class Bootloader:
     """One session of the mock bootloader. Its thread runs only during `exchange`."""
@@ -30,7 +33,7 @@ class Bootloader:
         self._replies.get()
 
     def exchange(self, data: bytes) -> bytes:
-        with patch.object(protocol, "MOCK_FLASH_ID", self.flash_id):
+        with _FLASH_ID_LOCK, patch.object(protocol, "MOCK_FLASH_ID", self.flash_id):
             self._requests.put(data)
             return self._replies.get(timeout=60)
 
