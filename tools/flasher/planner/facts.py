@@ -131,7 +131,7 @@ class PluggedBoard:
         has_deleted_secret: Whether it is a collector in whose flash a node's config is readable.
         app: Its flashed app.
         has_start_files: Whether it has the current installation.start_files.
-        own_scripts: Its installation.APP_SOURCE, and any start files that differ from ours.
+        own_scripts: Its installation.APP_SOURCE, and any start files that its owner has changed.
         pushed_app: {module: digest} of its pushed app, beginning with the main module.
         files: All its files, if it runs other firmware than ours. They are saved before it is
             written.
