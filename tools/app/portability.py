@@ -207,8 +207,6 @@ class _Scope:
             # Finds `start_new_thread` if it was imported under another name.
             case ast.Name() if references == [("_thread", "start_new_thread")]:
                 yield _NO_THREADS, Reach.CERTAIN
-            case ast.TemplateStr():  # A later mpy-cross compiles them.
-                yield "boards have no template strings: use an f-string", Reach.CERTAIN
             case ast.Try():
                 yield from self._useless_guards(node)
             case ast.Call():

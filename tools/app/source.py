@@ -114,6 +114,10 @@ def parse_file(path: Path) -> ast.Module:
         level = [child for node in level for child in ast.iter_child_nodes(node)]
     if level:
         raise error_at(path, getattr(level[0], "lineno", None), _TOO_DEEP)
+
+    for node in ast.walk(tree):
+        if isinstance(node, ast.TemplateStr):  # A later mpy-cross compiles them.
+            raise error_at(path, node.lineno, "boards have no template strings: use an f-string")
     return tree
 
 
