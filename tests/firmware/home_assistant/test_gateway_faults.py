@@ -5,7 +5,7 @@ from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE, REJECTED
 from raftnow.firmware.home_assistant.mqtt import DENIED, RECEIVE_MAXIMUM, key_of, level
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
-from raftnow.raft.wire.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
+from raftnow.raft.wire.message import APPEND, FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
 from tests.rigs.common.rng import Rng
 from tests.rigs.network.memory_broker import is_legal_topic
 from tests.support.portable.gateway_testbed import (
@@ -107,6 +107,39 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     testbed.run(4000)
 
     assert values == [1, 2]
+
+
+def test_result_of_a_lost_connections_write_does_not_confirm_the_next_command():
+    testbed = GatewayTestbed(gateway=NO_SLIDER, proposal_ms=10_000)
+    testbed.write_by_mqtt(1, "9")
+    gateway = testbed.gateway_id()
+
+    def is_second_write(message, to):
+        return message.type == FORWARD and message.data.endswith(set_command(1, 2))
+
+    def is_second_write_or_entry(message, to):
+        is_entry = message.type == APPEND and bool(message.entries) and to == gateway
+        return is_entry or is_second_write(message, to)
+
+    # The write of 1 outlasts its connection. It has QoS 0, so the broker does not redeliver it.
+    testbed.drop = lambda message, to: message.type == FORWARD
+    testbed.broker.publish_to_client(BASE + "store/1/set", "1")
+    testbed.run(100)
+    testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
+    testbed.run(3000)
+
+    # It commits, but the gateway learns that only after the 2 has arrived, which cannot commit.
+    testbed.drop = is_second_write_or_entry
+    testbed.until(lambda: testbed.leader().driver.state_machine.get(1) == 1)
+    testbed.request_write(1, "2")
+    testbed.run(200)
+    testbed.drop = is_second_write
+    testbed.run(1000)
+    assert testbed.retained("store/1") == "1"
+    assert "1 to 2: committed" not in testbed.results()
+
+    testbed.drop = None
+    testbed.until(lambda: "1 to 2: committed" in testbed.results())
 
 
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
