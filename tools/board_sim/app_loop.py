@@ -37,7 +37,6 @@ class Loop(asyncio.BaseEventLoop):
         self._is_idle = False
         self._step_began_s = 0.0
         self._iterations_left = 0
-        self._trace = None
         self.set_debug(False)  # Debug mode rejects the world's calls while an app is paused.
         # Unlike `asyncio.all_tasks`, this also has the tasks that another thread has created.
         self.tasks: WeakSet[AppTask] = WeakSet()
@@ -50,7 +49,6 @@ class Loop(asyncio.BaseEventLoop):
         loop is idle.
         """
         self._is_idle = timeout != 0
-        sys.settrace(self._trace)  # The callbacks run next.
         return ()
 
     def _process_events(self, events: object) -> None:
@@ -86,20 +84,9 @@ class Loop(asyncio.BaseEventLoop):
         self._iterations_left = _ITERATIONS_MAX
         self.run_forever()
 
-    def run_forever(self) -> None:
-        """Run one iteration, or those of a `step`. Only the callbacks are traced: that is slow."""
-        self._trace = sys.gettrace()
-        sys.settrace(None)
-        try:
-            super().run_forever()
-        finally:
-            sys.settrace(self._trace)
-
     def _run_once(self) -> None:
         """Run an iteration for `run_forever`, and stop that unless a step has more to do."""
         super()._run_once()  # pyright: ignore[reportAttributeAccessIssue]
-        self._trace = sys.gettrace()  # Python removes a trace function that has raised.
-        sys.settrace(None)
         self._iterations_left -= 1
         if self._is_idle or self.time() - self._step_began_s >= STEP_MS / 1000:
             # If a task has raised, first find out whether another one catches that.
