@@ -261,7 +261,7 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
         if keyword == "signed" and owner == "int":
             return f"MicroPython's `{path}` has no `signed`: use `struct.pack` or `unpack`"
         if keyword not in allowed:
-            is_keyword_only = bool(allowed) or keyword == "strict"
+            is_keyword_only = bool(allowed) or keyword == "strict" or owner == "json"
             advice = "remove it" if is_keyword_only else "pass its arguments by position"
             return f"MicroPython's `{path}` does not take `{keyword}=`: {advice}"
     return None
