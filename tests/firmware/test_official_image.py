@@ -51,6 +51,7 @@ SLOW = {
     "service",
     "settings",
     "snapshot",
+    "written_files",
 }
 # The portable tests that need files or sockets, which the emulator lacks.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}

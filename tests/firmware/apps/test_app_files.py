@@ -1,60 +1,27 @@
 """An app arrives in chunks, and its file can be imported. Damaged files are deleted."""
 
 import os
-import sys
-from hashlib import sha256
 
 from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.app_download import Download
-from raftnow.firmware.apps.app_unpack import unpack
 from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.board import files as board_files
-from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
+from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut
 from tests.rigs.common.rng import Rng
+from tests.support.portable.app_folder import (
+    BLOCK,
+    FILES,
+    AppFolder,
+    download_app,
+    store_app,
+    switch_to,
+    use_all_space,
+)
 from tests.support.portable.bundles import number_of
-from tests.support.portable.folder import TemporaryFolder
 from tests.support.portable.network import raises
 
-FILES = Files()
-_BLOCK = 4096
 _SIZE = 9_000
-
-
-class AppFolder(TemporaryFolder):
-    """An empty folder for app files. On MicroPython it is a littlefs whose `disk` counts erases."""
-
-    def __enter__(self):
-        """Use a simulated flash (`disk`) on MicroPython, or a temporary folder on CPython."""
-        self.disk = None
-        if sys.implementation.name != "micropython":
-            return super().__enter__()
-        import vfs
-
-        self._back = os.getcwd()
-        self.disk = MemoryFlash(25)
-        vfs.VfsLfs2.mkfs(self.disk)
-        vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
-        os.chdir("/flash")
-        return self
-
-    def mount(self, image):
-        """Boot from a copy of the flash contents `image`, and return the new `disk`."""
-        import vfs
-
-        self.disk = MemoryFlash(rng=Rng(5), image=bytearray(image))
-        vfs.umount("/flash")
-        vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
-        os.chdir("/flash")
-        return self.disk
-
-    def __exit__(self, *_):
-        super().__exit__()
-        if self.disk:
-            import vfs
-
-            vfs.umount("/flash")
 
 
 def bundle_of(letter, size=_SIZE):
@@ -62,34 +29,6 @@ def bundle_of(letter, size=_SIZE):
     # The header takes about 17 bytes and "rooms" takes 100, so "lamp" gets the rest.
     header = b"lamp %d rooms 100\n" % (size - 117)
     return (header + letter * size)[:size]
-
-
-def download_app(bundle, rng):
-    """Deliver all chunks in random order, with duplicates, and return the app's number."""
-    number = number_of(bundle)
-    download = Download(FILES, number, len(bundle))
-    offsets = list(range(0, len(bundle), APP_CHUNK_MAX))
-    while offsets:
-        assert download.wanted() == min(offsets)
-        assert not app_files.is_intact(FILES, number)
-
-        offset = offsets[rng.below(len(offsets))]
-        # `missing` returns a bitmap with one bit for each chunk.
-        byte, bit = divmod(offset // APP_CHUNK_MAX, 8)
-        assert download.missing()[byte] & (1 << bit)
-
-        offsets.remove(offset)
-        data = bundle[offset : offset + APP_CHUNK_MAX]
-        is_complete = download.take(offset, data)
-        assert is_complete == (not offsets)
-        if not is_complete:
-            # A duplicate must not count as one of the missing chunks.
-            assert not download.take(offset, data)
-
-    # The check yields None until it has a verdict.
-    verdicts = [verdict for verdict in download.check() if verdict is not None]
-    assert verdicts == [True]
-    return number
 
 
 def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
@@ -108,7 +47,7 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
             numbers.append(download_app(bundle, rng))
 
             if folder.disk:
-                app_blocks = (_SIZE + _BLOCK - 1) // _BLOCK
+                app_blocks = (_SIZE + BLOCK - 1) // BLOCK
                 assert folder.disk.erases - erases_before <= app_blocks + 4
             app = app_files.load(FILES, numbers[-1])
 
@@ -187,8 +126,8 @@ def test_invalid_chunk_is_ignored():
 
 def test_app_that_does_not_fit_leaves_no_file():
     """Try several amounts of free space, all too small."""
-    bundle = bundle_of(b"a", 5 * _BLOCK)
-    for free in range(0, 4 * _BLOCK, _BLOCK):
+    bundle = bundle_of(b"a", 5 * BLOCK)
+    for free in range(0, 4 * BLOCK, BLOCK):
         with AppFolder("apps") as folder:
             # A board creates this folder before it starts any app.
             os.mkdir("raftnow-pushed")
@@ -199,7 +138,7 @@ def test_app_that_does_not_fit_leaves_no_file():
             is_full = False
             # Download more bytes than are free, but not the whole app.
             try:
-                for offset in range(0, free + _BLOCK, APP_CHUNK_MAX):
+                for offset in range(0, free + BLOCK, APP_CHUNK_MAX):
                     download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             except OSError:
                 is_full = True
@@ -245,7 +184,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
 def test_free_flash_is_the_reserve_if_littlefs_counts_negative_free_blocks():
     class FullLittlefs:
         listdir = staticmethod(os.listdir)
-        statvfs = staticmethod(lambda path: (_BLOCK, _BLOCK, 512, -6))
+        statvfs = staticmethod(lambda path: (BLOCK, BLOCK, 512, -6))
 
     with AppFolder("apps"):
         list(FILES.keep_reserve())
@@ -267,22 +206,6 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
 
 OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50, "gone": b"0"}
 NEW = {"same.json": b"1", "goal": b"22", "www/a b/index.html": b"new" * 50, "www/empty": b""}
-
-
-def store_app(files, version=0):
-    """Store an app that has `files`, and return its number."""
-    bundle = b"app%d 0\n" % version
-    for path, data in sorted(files.items()):
-        stamp = sha256(data).digest()[:8].hex()
-        bundle += ("%d %s %s\n" % (len(data), stamp, path)).encode() + data
-    return download_app(bundle, Rng(4))
-
-
-def switch_to(number, is_rollback=False, follows_failure=False):
-    """Unpack an app, and return the lines that are logged."""
-    lines = []
-    list(unpack(FILES, number, is_rollback, follows_failure, lines.append))
-    return lines
 
 
 def unpack_and_read(number, paths):
@@ -351,7 +274,7 @@ def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
 def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
         old = store_app(OLD)
-        new = store_app(OLD | {"goal": bytes(3 * _BLOCK)})
+        new = store_app(OLD | {"goal": bytes(3 * BLOCK)})
         unpack_and_read(old, OLD)
 
         # Only MicroPython has a simulated flash that can be filled.
@@ -362,179 +285,6 @@ def test_file_that_does_not_fit_changes_nothing():
             assert FILES.size("goal") == len(OLD["goal"])
 
         assert unpack_and_read(old, OLD) == OLD
-
-
-# What an app has written is never lost.
-
-FIRST = {"config": b"default 1", "www/page": b"page 1"}
-SECOND = {"config": b"default 2", "www/page": b"page 2", "log": b"header", "same": b"equal"}
-# The log takes a block of its own. The name "config.old" is taken.
-WRITTEN = {"config": b"calibrated", "config.old": b"own", "log": b"1\n" * 200, "same": b"equal"}
-
-
-def write_files(contents):
-    for path, data in contents.items():
-        with open(path, "wb") as file:
-            file.write(data)
-
-
-def read_files():
-    """Return {path: contents} of the apps' files, without the filler of `use_all_space`."""
-    names = os.listdir()
-    if "www" in names:
-        names += ["www/" + name for name in os.listdir("www")]
-    contents = {}
-    for name in names:
-        if name not in ("www", "other") and "raftnow-" not in name:
-            with open(name, "rb") as file:
-                contents[name] = file.read()
-    return contents
-
-
-def test_push_keeps_what_the_app_has_written_and_a_rollback_brings_it_back():
-    with AppFolder("apps"):
-        first = store_app(FIRST)
-        switch_to(first)
-        write_files(WRITTEN)
-
-        lines = switch_to(store_app(SECOND))
-        copies = {"config.old": b"own", "config.old2": b"calibrated", "log.old": WRITTEN["log"]}
-        assert read_files() == SECOND | copies
-        assert lines[0] == "an app has written config, so it is kept as config.old2"
-
-        write_files({"log": b"new rows"})
-        assert "config.old2 is config again" in switch_to(first, is_rollback=True)
-        assert read_files() == FIRST | WRITTEN | {"log.old2": b"new rows"}
-        assert switch_to(first, is_rollback=True) == []
-
-
-def test_file_that_a_failed_app_has_written_does_not_return_with_the_corrected_app():
-    with AppFolder("apps"):
-        first = store_app({"config": b"default 1"})
-        second = store_app({"config": b"default 2"})
-        switch_to(second)
-        write_files({"config": b"damaged"})
-        switch_to(first, is_rollback=True, follows_failure=True)
-
-        switch_to(second)
-
-        assert read_files() == {"config": b"default 2", "config.old": b"damaged"}
-
-
-def test_later_app_that_omits_a_file_keeps_its_newest_contents():
-    with AppFolder("apps"):
-        write_files({"log": b"old rows"})
-        switch_to(store_app({"log": b"header"}))
-        write_files({"log": b"new rows"})
-
-        switch_to(None)
-        switch_to(None, is_rollback=True)
-
-        assert read_files() == {"log": b"new rows", "log.old": b"old rows"}
-
-
-def test_random_pushes_lose_nothing_and_a_rollback_restores_the_files():
-    for seed in range(8):
-        rng = Rng(seed)
-        paths = ("a", "b") if seed % 2 else ("a", "a.old", "a.old2")
-        with AppFolder("apps"):
-            apps = [None]
-            for version in range(4):
-                chosen = [path for path in paths if rng.below(3)]
-                apps.append(store_app({path: b"v%d" % rng.below(2) for path in chosen}, version))
-            for step in range(20):
-                number = rng.pick(apps)
-                before = read_files()
-                switch_to(number)
-                kept = list(read_files().values())
-                assert all([data in kept for data in before.values() if b"own" in data]), seed
-
-                write_files({rng.pick(paths): b"own %d" % step})
-                before = read_files()
-                # The rollback may skip a push.
-                for _ in range(1 + rng.below(2)):
-                    switch_to(rng.pick(apps))
-                switch_to(number, is_rollback=True, follows_failure=bool(rng.below(2)))
-                after = read_files()
-                own = [path for path in before if b"own" in before[path]]
-                assert all([before[path] in after.values() for path in own]), seed
-                if seed % 2:
-                    for path in set(own) & set(paths):
-                        assert after[path] == before[path], (seed, step, path)
-
-
-def images_after_cuts(folder, image, number, is_rollback):
-    """Unpack an app on `image`. Yield the flash after a cut at each operation, and after none."""
-    operation = 0
-    is_cut = True
-    while is_cut:
-        operation += 1
-        folder.mount(image).cut_at = operation
-        is_cut = False
-        try:
-            switch_to(number, is_rollback)
-        except FlashPowerCut:
-            is_cut = True
-        except OSError:
-            pass  # The files do not fit.
-        yield folder.disk.image
-
-
-def test_power_cuts_in_a_push_and_its_rollback_lose_no_byte_even_on_a_full_flash():
-    for free_blocks in None, 0, 1, 2:
-        with AppFolder("apps") as folder:
-            if not folder.disk:
-                return  # Only MicroPython has a simulated flash whose power can be cut.
-            make_large_flash(folder)
-            first = store_app(FIRST)
-            second = store_app(SECOND | {"config": b"default 2" * 100})
-            switch_to(first)
-            write_files(WRITTEN)
-            if free_blocks is not None:
-                write_files({"spare": bytes(free_blocks * (_BLOCK - 8))})
-                use_all_space(folder)
-                os.remove("spare")
-            cuts = 0
-
-            for pushed in images_after_cuts(folder, folder.disk.image, second, False):
-                cuts += 1
-                folder.mount(pushed)
-                switch_to(first, is_rollback=True)
-                assert read_files() == FIRST | WRITTEN, (free_blocks, cuts)
-
-            # The last push was not cut. Its app fills the flash before it fails.
-            folder.mount(pushed)
-            if free_blocks is not None:
-                use_all_space(folder)
-            for image in images_after_cuts(folder, folder.disk.image, first, True):
-                cuts += 1
-                folder.mount(image)
-                switch_to(first, is_rollback=True)
-                assert read_files() == FIRST | WRITTEN, (free_blocks, cuts)
-            assert cuts > 50 or free_blocks == 0, "too few power cuts were tried"
-            assert FILES.reserve_kb() >= board_files.RESERVE_KB - 4
-
-
-def make_large_flash(folder):
-    """Replace the simulated flash by one that has a reserve, and space besides."""
-    import vfs
-
-    disk = MemoryFlash(40)
-    vfs.VfsLfs2.mkfs(disk)
-    folder.mount(disk.image)
-    list(FILES.keep_reserve())
-
-
-def use_all_space(folder):
-    """Fill the simulated flash, like an app whose log keeps growing. On CPython, do nothing."""
-    if not folder.disk:
-        return
-    try:
-        while True:
-            with open("other", "ab") as file:
-                file.write(bytes(_BLOCK))
-    except OSError:
-        pass
 
 
 def fill(free):

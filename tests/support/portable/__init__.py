@@ -11,6 +11,7 @@ Other helpers:
     gateway_testbed  a testbed with a router and an MQTT broker
     entity_testbed   the gateway's entities, without a cluster
     backends         both journal storage backends behind one interface
+    app_folder       a folder in which apps are downloaded and unpacked
     bundles          the number of an app bundle
     wire_codec       a codec with a fixed identity
     folder           a temporary folder that works on both interpreters
