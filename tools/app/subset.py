@@ -65,18 +65,18 @@ DEQUE = "collections.deque"
 STRUCT_FUNCTIONS = ("calcsize", "pack", "pack_into", "unpack", "unpack_from")
 _STRUCT_FORMAT = re.compile(r"[@<>!]?[\dbBhHiIlLqQefdsxPOS]*")
 # The keyword arguments that some functions accept. Written by hand, because an image shows whether
-# a function takes keywords, but not their names.
+# a function takes keywords, but not their names. Their other options cannot go by position either.
 _KEYWORDS = {
     "print": ("sep", "end", "file"),
     "json.dump": ("separators",),
     "json.dumps": ("separators",),
-    "bytearray": (),
-    "bytes": (),
-    "int": (),
+    "json.load": (),
+    "json.loads": (),
     "map": (),
-    "str": (),
     "zip": (),
 }
+# These classes take their arguments only by position, which an image does not show for a class.
+_POSITIONAL_CLASSES = ("bytearray", "bytes", "int", "str")
 # The values of the argument `errors` with which CPython continues after a bad byte or character.
 _LENIENT = ("ignore", "replace", "backslashreplace", "surrogateescape", "xmlcharrefreplace")
 _FOR_HINTS = "import it under `if TYPE_CHECKING:`, after `TYPE_CHECKING = False`"
@@ -249,20 +249,20 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
     if path == DEQUE and (keywords or count not in (None, 2, 3)):
         return "MicroPython's `deque` needs its items and its size, by position: `deque((), 20)`"
 
-    takes_no_keywords = names_in(owner).get(name)
+    takes_no_keywords = names_in(owner).get(name) or path in _POSITIONAL_CLASSES
     if path in _KEYWORDS:
         allowed = _KEYWORDS[path]
+        advice = "remove it"
     elif takes_no_keywords:
         allowed = ()
+        advice = "pass its arguments by position"
     else:
-        allowed = keywords  # Nothing is known about this function, so accept all.
+        return None  # Nothing is known about this function's keywords.
 
     for keyword in keywords:
         if keyword == "signed" and owner == "int":
             return f"MicroPython's `{path}` has no `signed`: use `struct.pack` or `unpack`"
         if keyword not in allowed:
-            is_keyword_only = bool(allowed) or keyword == "strict" or owner == "json"
-            advice = "remove it" if is_keyword_only else "pass its arguments by position"
             return f"MicroPython's `{path}` does not take `{keyword}=`: {advice}"
     return None
 

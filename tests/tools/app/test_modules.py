@@ -202,6 +202,8 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
         (MAIN + "import p.x\n", "def unused():\n    return t''\n", "x.py, line 2: .* no template"),
         (MAIN + "    zip('a', 'b', strict=True)\n", "", "does not take `strict=`: remove it"),
         (MAIN + "import json\njson.loads('1', parse_int=str)\n", "", "`parse_int=`: remove it"),
+        (MAIN + "    int('f', base=16)\n", "", "`base=`: pass its arguments by position"),
+        (MAIN + "    'a'.split(sep=',')\n", "", "`sep=`: pass its arguments by position"),
         (MAIN + "import p.y\n", "", "line 3: boards have no module p.y"),
         (MAIN + "from p import x\n", "import numpy\n", "x.py, line 1: boards have no module numpy"),
         (MAIN + "from . import p\n", "", "line 3: a relative import"),
