@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from tests.support.harness.marks import nightly_except
 from tests.tools.selftest.owner import owner_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
@@ -38,7 +37,7 @@ def plug_in_only_the_last(owner, app_file, count, busy_ms=0):
     return boards
 
 
-@pytest.mark.parametrize("count", nightly_except([5], [5, 7]))
+@pytest.mark.parametrize("count", [5, 7])
 @pytest.mark.nightly
 def test_sound_cluster_behind_a_busy_node_is_unknown_or_healthy(owner, app_file, count):
     plug_in_only_the_last(owner, app_file, count, owner.usb_host.random.choice([50, 70, 90, 90]))

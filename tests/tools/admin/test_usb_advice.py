@@ -46,7 +46,7 @@ def mute(owner, *boards):
         ([2], DEGRADED, AT_PROMPT),
         # From a port that is not open, a board that cannot boot looks the same.
         ([3], DEGRADED, "may have stopped it. Otherwise its radio may fail, or it may not boot"),
-        pytest.param([2, 3], 1, AT_PROMPT, marks=pytest.mark.nightly),
+        ([2, 3], 1, AT_PROMPT),
     ],
 )
 @pytest.mark.nightly
@@ -133,7 +133,7 @@ def test_node_without_power_is_not_taken_for_the_board_in_its_socket(owner, occu
     assert ("is node 3, press its RESET" in guess) == (occupant == "a spare")
 
 
-@pytest.mark.parametrize("delay_s", nightly_except([0.6], [0, 0.3, 0.6]))
+@pytest.mark.parametrize("delay_s", [0, 0.3, 0.6])
 @pytest.mark.nightly
 def test_node_that_joins_meanwhile_is_not_to_be_erased(owner, delay_s):
     flash_three(owner)
@@ -188,7 +188,7 @@ def test_node_whose_frames_arrive_gets_no_advice_on_its_radio(owner, monkeypatch
     assert RADIO not in output
 
 
-@pytest.mark.parametrize("share", nightly_except([0.3], [0.1, 0.3, 0.5]))
+@pytest.mark.parametrize("share", [0.1, 0.3, 0.5])
 @pytest.mark.nightly
 def test_second_reader_of_the_port_is_not_taken_for_a_fault_of_the_cluster(owner, share):
     """On Linux, two readers of a port each get some of its USB packets."""

@@ -123,7 +123,7 @@ def test_boards_are_flashed_twice_updated_and_watched(usb_host, flash, file, app
     assert_each_board_has_its_own_identity(usb_host, file)
 
 
-@pytest.mark.parametrize("kind", nightly_except([JtagC3], KINDS))
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.nightly
 def test_commands_in_any_order_keep_the_ports_and_a_healthy_cluster(
     usb_host, flash, file, app_file, kind
@@ -236,7 +236,7 @@ def test_entry_that_is_dropped_from_a_listing_is_not_left_out_of_the_saved_copy(
     assert {"/" + copy.name for copy in file.parent.glob("saved/*/*/?.py")} == own_files.keys()
 
 
-@pytest.mark.parametrize("draw", nightly_except([0], range(4)))
+@pytest.mark.parametrize("draw", range(4))
 @pytest.mark.nightly
 def test_dropped_output_makes_no_file_and_no_saved_copy_wrong(
     usb_host, flash, file, app_file, draw

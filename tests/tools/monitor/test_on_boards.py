@@ -69,8 +69,8 @@ def viewer(cluster):
             thread.join()
 
 
-@pytest.mark.parametrize("checks", nightly_except([2], [2, 10]))
-@pytest.mark.parametrize("via", nightly_except([USB], [USB, UDP]))
+@pytest.mark.parametrize("checks", [2, 10])
+@pytest.mark.parametrize("via", [USB, UDP])
 @pytest.mark.nightly
 def test_beside_a_viewer_and_a_script_it_sees_health_and_causes_no_election(
     testbed, tmp_path, via, checks
@@ -169,7 +169,7 @@ async def main(cluster):
 """
 
 
-@pytest.mark.parametrize("via", nightly_except([USB], [USB, UDP]))
+@pytest.mark.parametrize("via", [USB, UDP])
 @pytest.mark.nightly
 def test_owner_is_told_of_faults_but_not_of_a_push_or_an_update(testbed, tmp_path, via):
     (tmp_path / "app.py").write_text(FAILING_APP)
