@@ -110,6 +110,8 @@ def test_monitor_that_starts_beside_a_reader_enters_wal_mode_after_it(path, monk
             assert sql.execute("PRAGMA journal_mode").fetchone() == ("wal",)
 
 
+# Only Windows has a WindowsPath, whose `as_uri` is not deprecated.
+@pytest.mark.filterwarnings("ignore:pathlib.PurePath.as_uri:DeprecationWarning")
 def test_name_of_a_windows_share_is_a_path_to_sqlite(monkeypatch):
     class OnShare(PureWindowsPath):
         def resolve(self):
