@@ -186,6 +186,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
         link.propose(None, add_command(2, 34), timeout_s=5)
 
 
+@pytest.mark.costly
 def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, link, monkeypatch):
     """The host was busy at startup, or was suspended later."""
     monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 1200)

@@ -220,6 +220,7 @@ def test_restart_before_the_first_answer_is_marked():
     assert texts_of(reader, 1) == [logs.RESTARTED]
 
 
+@pytest.mark.costly
 def test_admission_of_a_node_is_not_marked_as_a_restart():
     world = World(1, 3, kind=AppNode)
     world.run(2000)

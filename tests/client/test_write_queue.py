@@ -53,7 +53,7 @@ def random_write(cluster, model, random):
     return cluster.update({key: value}, expect={other: model[other]}), True
 
 
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 @pytest.mark.parametrize("keys", [12, 3, 60])
 def test_writes_keep_their_order_and_apply_once_under_loss_and_failovers(demo, keys):
     random = Random()

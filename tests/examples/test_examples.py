@@ -360,6 +360,7 @@ def test_all_nodes_blink_in_sync_including_a_restarted_one():
             assert levels(sim) == 3 * [level]
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_lamps_agree_after_two_presses_a_power_cut_and_the_loss_of_a_board(seed):
     """The README opens with these claims."""

@@ -52,7 +52,7 @@ METHODS = [name for name in PUBLIC_NAMES if inspect.isfunction(getattr(Cluster, 
 
 
 @pytest.mark.parametrize("name", METHODS)
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_no_argument_makes_the_loop_of_the_node_raise(name):
     valid = VALID_ARGUMENTS.get(name, ())
     parameters = inspect.signature(getattr(Cluster, name)).parameters.values()

@@ -98,6 +98,7 @@ def test_unknown_hello_state_is_shown_as_a_number():
     assert frames.format_message(make_message(HELLO, 1, 1, state=4)).endswith(": state 4")
 
 
+@pytest.mark.costly
 def test_search_follows_the_playback_position(timeline):
     filter = Filter("type:append", frames.NAMES)
 

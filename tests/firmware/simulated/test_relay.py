@@ -163,6 +163,7 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     assert not relay_nodes(world)
 
 
+@pytest.mark.costly
 def test_busy_leader_is_not_taken_for_a_distant_one():
     """The leader reads the acks of node 3 too late to accept them."""
     world = led_by(leader=1, nodes=5)

@@ -187,6 +187,7 @@ def test_followers_that_answer_only_this_host_are_no_majority():
     assert scene.summary.endswith("no acks seen from a majority")
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("senders, colour", [((2, 3), "good"), ((2, 3, 4), "dim")])
 @pytest.mark.parametrize("command", ["drop Ack {} -> 1", "cut {} -> 1"])
 def test_lost_acks_do_not_count_in_a_scenario(command, senders, colour):

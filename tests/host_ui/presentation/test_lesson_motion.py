@@ -208,6 +208,7 @@ def test_no_node_changes_without_a_cause_that_the_class_sees(name):
     assert changes_without_a_cause(name) == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "kind, field",
     [

@@ -71,6 +71,7 @@ def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
         yield step.text, Picture(nodes)
 
 
+@pytest.mark.costly(fast_cases=2)
 @pytest.mark.parametrize("name", LESSONS)
 def test_play_shows_what_each_step_says(name):
     steps = list(printed_steps(name))

@@ -68,6 +68,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         qtbot.waitUntil(lambda: "pump" in window.model.lock_holders())
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_dropped_first", [False, True])
 def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
     """The quorum is lost either after the drop (`is_dropped_first`) or before it."""

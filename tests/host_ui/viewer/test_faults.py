@@ -116,6 +116,7 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
     assert all("Select a node first" in text for text in message_boxes(window))
 
 
+@pytest.mark.costly
 def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     window.panels.form.value.setFocus()
     qtbot.keyClicks(window.panels.form.value, "k p")
@@ -321,6 +322,7 @@ def test_fault_dialog_lists_all_faults_and_injects_the_selected_one(window, qtbo
     qtbot.waitUntil(lambda: injected_faults(window) == ["deafen 4"])
 
 
+@pytest.mark.costly
 def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot):
     box = open_fault_dialog(window)
     box.line.setText("mutee 3")
@@ -362,6 +364,7 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
     assert answers == []
 
 
+@pytest.mark.costly
 def test_actions_explain_that_they_need_live_mode(window, qtbot):
     window.player.toggle()  # pauses, and so leaves live mode
     for name in ("power", "heal", "write", "menu"):

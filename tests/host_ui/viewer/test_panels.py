@@ -429,6 +429,7 @@ def test_mouse_wheel_does_not_turn_set_into_delete(window):
     assert what.currentData() == "set"
 
 
+@pytest.mark.costly
 def test_form_does_not_send_the_deletion_of_a_missing_key(window):
     form = window.panels.form
     form.what.setCurrentIndex(form.what.findData("delete"))
@@ -440,6 +441,7 @@ def test_form_does_not_send_the_deletion_of_a_missing_key(window):
     assert "key ghost does not exist" in form.result.text()
 
 
+@pytest.mark.costly
 def test_error_box_replaces_the_previous_one(window):
     for text in "one", "two", "three":
         window.messages.show_error(text)
@@ -571,6 +573,7 @@ def test_copied_log_has_one_line_for_each_node_although_a_cell_has_two(open_wind
     assert len(rows) == len(logs.table.rows)
 
 
+@pytest.mark.costly
 def test_ctrl_c_copies_the_text_that_was_selected_in_the_form(window, qtbot):
     copied_after_click(window, qtbot, window.panels.store.viewport(), QPoint(10, 10))
     field = window.panels.form.value

@@ -205,6 +205,7 @@ def test_menu_sets_the_time_of_day(recorded, qtbot):
     qtbot.waitUntil(lambda: any(done in event.text for event in recorded.model.events))
 
 
+@pytest.mark.costly
 def test_click_in_a_table_between_a_jump_and_the_next_repaint_is_harmless(window):
     window.player.hold_at(window.timeline.first_ms)
     window.player.step(-window.player.number)

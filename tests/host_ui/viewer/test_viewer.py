@@ -163,6 +163,7 @@ def test_dead_node_is_shown_as_unreachable_with_stale_values(window, qtbot, clus
     qtbot.waitUntil(lambda: "node 1 has restarted" in [event.text for event in window.model.events])
 
 
+@pytest.mark.costly
 def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster):
     # Opening the leader's context menu must not tie later writes to that node.
     at = window.topology.boxes[1].center().toPoint()

@@ -10,6 +10,7 @@ CLOSED_MARK_AT = 29
 RECORDS_AT = 32
 
 
+@pytest.mark.costly
 @pytest.mark.real_time
 def test_short_run_passes():
     result = powercuts.run(seeds=6)

@@ -824,6 +824,7 @@ def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
         assert "node 2 does not answer" in run_cli("logs", on=demo).stderr
 
 
+@pytest.mark.costly
 def test_rolling_update_claims_no_catching_up_without_the_leaders_index(demo, monkeypatch):
     def lose_read_of_store(node, timeout_s, *arguments, **options):
         is_of_store = not arguments and not options

@@ -111,6 +111,7 @@ class TestOnBoth:
         assert all(difference.board != difference.simulated for difference in observed)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("section", SECTIONS)
 def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_path):
     severities = {"error": "error", "rejected": "error", "warning": "warning", "differs": "warning"}

@@ -338,6 +338,7 @@ def test_a_node_that_restarts_is_not_shown_as_switched_off():
     assert not world.nodes[1].has_power
 
 
+@pytest.mark.costly
 def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
     world, _ = world_running(
         "async def main(cluster):\n    raise ValueError('old' * 99)\n", nodes=3
@@ -370,6 +371,7 @@ async def main(cluster):
     assert capsys.readouterr() == ("", "")
 
 
+@pytest.mark.costly
 def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep(5000)\n"
     world, output = world_running(source, nodes=3)

@@ -501,6 +501,7 @@ def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
     assert any(len(lines) == 1 for lines in outputs), "others slept through the chaos"
 
 
+@pytest.mark.costly
 def test_demo_shows_a_sleeping_learner_and_its_controls():
     cluster = ClusterConfig.create("demo", [1])
     output = Output()

@@ -188,6 +188,7 @@ except raftnow.LockLost:
 await asyncio.sleep(60)"""
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize(
     "first, body, after, warns",
     [

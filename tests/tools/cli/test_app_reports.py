@@ -84,6 +84,7 @@ def test_pushes_that_fail_on_one_follower_keep_the_last_good_app(demo, push, has
     assert announcement == f"rolling back from app.py ({broken}) to {good}"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("has_long_timeouts", [False, True])
 def test_app_that_keeps_blocking_is_told_of_long_timeouts_unless_it_has_them(has_long_timeouts):
     app = """

@@ -242,6 +242,7 @@ def test_frame_names_the_term_of_each_of_its_entries():
     assert {text for text in captions if "#3 to #4" in text} == {"#3 to #4 of terms 1 and 2"}
 
 
+@pytest.mark.costly(fast_cases=2)
 @pytest.mark.parametrize("start_ms", range(0, 480, 60))
 def test_next_event_stops_at_the_tie_of_a_split_vote(start_ms):
     lost = "drop RequestVote 2 -> 5", "drop RequestVote 4 -> 3"
