@@ -17,6 +17,7 @@ from tests.rigs.downloads import libraries
 from tests.rigs.subset import snippets, subset_table
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
+from tests.support.harness.marks import slow_except
 
 SECTIONS = snippets.load()
 ALL_SNIPPETS = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
@@ -111,8 +112,7 @@ class TestOnBoth:
         assert all(difference.board != difference.simulated for difference in observed)
 
 
-@pytest.mark.costly
-@pytest.mark.parametrize("section", SECTIONS)
+@pytest.mark.parametrize("section", slow_except(["error", "rejected", "warning"], SECTIONS))
 def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_path):
     severities = {"error": "error", "rejected": "error", "warning": "warning", "differs": "warning"}
     # The snippets of the other sections get no message.

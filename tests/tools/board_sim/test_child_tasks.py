@@ -85,7 +85,6 @@ await later(0.1, asyncio.create_task(sleeper()).cancel)"""
     assert world.run_until_true(lambda: "idle" in texts(output), 5000), output
 
 
-@pytest.mark.costly
 def test_task_that_holds_back_the_bodys_error_gives_a_users_test_a_warning(tmp_path):
     app = tmp_path / "app.py"
     app.write_text(HOLDS_BACK_AN_ERROR)

@@ -272,7 +272,6 @@ def test_that_check_fails_if_a_replayed_store_needs_no_digest(watch, monkeypatch
         play(watch, seed=0, seconds=120)
 
 
-@pytest.mark.costly
 def test_without_loss_each_change_is_kept_and_none_is_marked(watch):
     truth = Truth(watch.demo)
     numbers = itertools.count()

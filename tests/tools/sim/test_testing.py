@@ -223,7 +223,7 @@ async def main(cluster):
         assert sim.nodes[0].console_lines == ["caught"]
 
 
-@pytest.mark.costly
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("pause_s, own_writes, is_worn", [(0.05, 0, True), (1, 100, False)])
 def test_app_that_would_wear_out_the_flash_gets_a_warning(
     app_file, recwarn, pause_s, own_writes, is_worn
