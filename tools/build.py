@@ -364,13 +364,13 @@ def _apply_edits(source: bytes, edits: list[_Edit]) -> bytes:
 
 
 @functools.cache
-def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
+def compiled(name: str, source: bytes, option: str = _LEVEL) -> bytes:
     """Compile the `source` of a module to .mpy data.
 
     Args:
         name: The file name shown in tracebacks.
         source: The module's source code.
-        level: The optimisation option of `mpy-cross`.
+        option: An option of `mpy-cross`, such as its optimisation level.
 
     Raises:
         ValueError: Compilation failed. The message is the compiler's, and includes the line.
@@ -381,7 +381,7 @@ def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
         path = pathlib.Path(folder, "module.py")
         out = pathlib.Path(folder, "module.mpy")
         path.write_bytes(source)
-        command = [mpy_cross.mpy_cross, level, "-s", name, "-o", out, path]
+        command = [mpy_cross.mpy_cross, option, "-s", name, "-o", out, path]
         result = subprocess.run(command, capture_output=True, text=True)
         if result.returncode:
             raise ValueError(result.stderr.strip().replace(str(path), name))

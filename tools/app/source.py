@@ -39,7 +39,7 @@ _COMPILE_NATIVE_CODE = (
 
 
 class NativeCodeError(UserError):
-    """A module has native code, which only the user can compile, for the right chip."""
+    """A module has native code, and it is not known for which processor."""
 
 
 def read(path: Path) -> bytes:
@@ -75,15 +75,18 @@ def check_api_use(path: Path, is_entry_point: bool) -> None:
         raise error_at(path, node.lineno, mistake)
 
 
-def compile_file(path: Path, name: str) -> bytes:
+def compile_file(path: Path, name: str, processor: str = "") -> bytes:
     """Compile the module in `path` to .mpy. Tracebacks show it as `name`.
+
+    Native code needs a `processor`, such as "xtensawin".
 
     Raises:
         UserError: The file is unreadable or has an error. The message includes the line.
-        NativeCodeError: The module has native code.
+        NativeCodeError: The module has native code, and no `processor` is given.
     """
+    options = [f"-march={processor}"] if processor else []
     try:
-        return build.compiled(name, read(path))
+        return build.compiled(name, read(path), *options)
     except ValueError as error:  # MicroPython does not support all of Python.
         line_match = re.search(r"line (\d+)", str(error))
         line = int(line_match[1]) if line_match else None

@@ -100,12 +100,12 @@ def output_of_app(folder, hardware=None):
     return sim.nodes[0].console_lines
 
 
-def write_native_driver(folder, emitter="native", result="2 * n"):
-    """Write an app that prints `quick.double(2)`. Return the driver's .mpy data for an ESP32."""
+def write_native_driver(folder, emitter="native", result="2 * n", architecture="xtensawin"):
+    """Write an app that prints `quick.double(2)`. Return the driver's .mpy data."""
     driver = f"@micropython.{emitter}\ndef double(n: int) -> int:\n    return {result}\n"
     app = f"import quick\n{MAIN}    print(quick.double(2))\n"
     write(folder, {"a.py": app, "lib/quick.py": driver})
-    return build.compiled("quick.py", driver.encode(), "-march=xtensawin")
+    return build.compiled("quick.py", driver.encode(), f"-march={architecture}")
 
 
 @pytest.mark.parametrize("emitter", ["native", "viper"])
@@ -118,6 +118,34 @@ def test_native_driver_is_simulated_from_its_source_and_sent_compiled(tmp_path, 
 
     assert load(tmp_path).bundle.endswith(compiled)
     assert output_of_app(tmp_path) == ["4"]
+
+
+@pytest.mark.parametrize("architecture", ["xtensawin", "rv32imc"])
+def test_edit_of_a_native_driver_is_sent_for_the_processor_of_its_mpy_file(tmp_path, architecture):
+    edited = write_native_driver(tmp_path, result="3 * n", architecture=architecture)
+    # It is written after the source, as `git clone` may do.
+    outdated = write_native_driver(tmp_path / "earlier", architecture=architecture)
+    (tmp_path / "lib/quick.mpy").write_bytes(outdated)
+
+    assert load(tmp_path).bundle.endswith(edited)
+
+
+def test_mpy_file_from_before_a_driver_had_native_code_is_refused(tmp_path):
+    write_native_driver(tmp_path)
+    (tmp_path / "lib/quick.mpy").write_bytes(build.compiled("quick.py", b"double = abs"))
+
+    with pytest.raises(UserError, match="quick.py, line 1: .*mpy-cross.* keep both files"):
+        load(tmp_path)
+
+
+def test_error_in_an_edited_native_driver_is_reported(tmp_path):
+    outdated = write_native_driver(tmp_path, "viper")
+    (tmp_path / "lib/quick.mpy").write_bytes(outdated)
+    source = tmp_path / "lib/quick.py"
+    source.write_text(source.read_text().replace("2 * n", "n * 'text'"))
+
+    with pytest.raises(UserError, match="quick.py.*ViperTypeError"):
+        load(tmp_path)
 
 
 def test_mpy_file_is_ignored_beside_a_source_without_native_code(tmp_path):
