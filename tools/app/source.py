@@ -6,6 +6,7 @@ import re
 import warnings
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import cache
 from inspect import iscoroutinefunction
 from pathlib import Path
 
@@ -230,17 +231,21 @@ def _misplaced_awaits(
 ) -> Iterator[tuple[ast.expr, str]]:
     """Yield each `await` that would turn a plain function into a generator by accident."""
     awaits = [node for node in ast.walk(tree) if isinstance(node, ast.Await)]
+    yields = cache(_yields)
     for node in awaits:
         functions = _enclosing_functions(node, parents)
         function = functions[0] if functions else None
         if not isinstance(function, ast.FunctionDef):
             continue  # The `await` is in an `async def`, or outside any function.
 
-        yields = any(isinstance(inner, ast.Yield | ast.YieldFrom) for inner in ast.walk(function))
-        is_meant_as_generator = yields or function.name in ("__await__", "__iter__")
+        is_meant_as_generator = yields(function) or function.name in ("__await__", "__iter__")
         if not is_meant_as_generator:
             effect = f"on a board, a call of `{function.name}` would do nothing"
             yield node, f"`await` needs `async def`: {effect}"
+
+
+def _yields(function: _Function) -> bool:
+    return any(isinstance(node, ast.Yield | ast.YieldFrom) for node in ast.walk(function))
 
 
 def _cluster_expressions(
@@ -271,13 +276,14 @@ def _parameter_owners(
     in any other function. A variable that is reassigned does not count.
     """
     owners: dict[ast.AST, _Function] = {}
+    is_assigned = cache(_is_assigned)
     for node in [node for node in ast.walk(tree) if isinstance(node, ast.Name)]:
         # Look the name up as Python does, from the innermost function outwards.
         for function in _enclosing_functions(node, parents):
             parameters = [argument.arg for argument in function.args.args]
             if node.id in parameters:
                 cluster_parameter = parameters[0] if function is main else "cluster"
-                if node.id == cluster_parameter and not _is_assigned(node.id, function):
+                if node.id == cluster_parameter and not is_assigned(node.id, function):
                     owners[node] = function
                 break
     return owners

@@ -1,6 +1,8 @@
 """Errors in an app are reported on the host, with file and line."""
 
+import ast
 import re
+from unittest import mock
 
 import pytest
 
@@ -8,6 +10,7 @@ from raftnow.client.errors import UserError
 from raftnow.client.paths import ROOT
 from raftnow.tools.app import subset
 from raftnow.tools.app.packing import load
+from raftnow.tools.app.source import check_api_use
 from raftnow.tools.flasher import installation
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
@@ -157,6 +160,24 @@ def test_entry_point_is_the_main_that_the_app_does_not_import(tmp_path, imported
 def test_two_possible_entry_points_are_both_named(tmp_path, first, second):
     with pytest.raises(UserError, match=r"a\.py and b\.py .*: rename"):
         load(write(tmp_path, {"a.py": first + MAIN, "b.py": second + MAIN}))
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "    await cluster.set('a', 1)\n",
+        "    write = cluster.set('a', 1)\n    await write\n",
+    ],
+    ids=["awaited at once", "awaited later"],
+)
+def test_check_of_the_api_does_twice_the_work_for_twice_the_calls(app_file, lines):
+    def visits(calls):
+        path = app_file("async def main(cluster):\n" + calls * lines)
+        with mock.patch.object(ast, "iter_child_nodes", wraps=ast.iter_child_nodes) as visit:
+            check_api_use(path, is_entry_point=True)
+        return visit.call_count
+
+    assert 0 < visits(10) <= 2 * visits(5)
 
 
 def test_parameter_of_a_method_called_main_is_not_taken_for_the_cluster(app_file):
