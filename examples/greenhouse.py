@@ -6,8 +6,9 @@ The pump runs in short pulses while a bed is drier than the key "limit", as in `
 pump_a`. In the demo, use `--nodes pump_a,pump_b,east,west`.
 
 The pins are for a plain ESP32. Wire the PUMP pins so that the pump runs if either is high (OR).
-Give each TANK pin a float switch of its own, which connects it to ground when the tank is dry. To
-get a message then, and when a bed's sensor fails:
+Give each TANK pin a float switch of its own, which connects it to ground while the tank has water.
+A loose wire then counts as a dry tank. In the demo, Shift-click each `tank` to fill it. To get a
+message when it is dry, and when a bed's sensor fails:
 
     raftnow monitor --notify URL --watch "alert/*" --expect soil/east --expect soil/west
 """
@@ -19,7 +20,7 @@ from machine import ADC, Pin
 import raftnow
 
 PUMP = 4
-TANK = 27
+TANK = 26
 SOIL = 34  # Pull it down with 1 megaohm, so that a loose wire reads 0.
 # What a capacitive sensor reads in air and in water. Measure yours.
 IN_AIR = 52000
@@ -60,7 +61,7 @@ async def report_tank(cluster, has_water):
         if has_water and has_alarm:
             await cluster.delete("alert/tank")
         elif not has_water and not has_alarm:
-            await cluster.set("alert/tank", "the tank is dry")
+            await cluster.set("alert/tank", "the tank is dry, or its switch is loose")
     except NO_MAJORITY:
         pass
 
@@ -69,7 +70,7 @@ async def pulse(pump, tank):
     """Run the pump for WATER_S, or until the tank is dry."""
     pump.on()
     for _ in range(10 * WATER_S):
-        if tank.value():
+        if not tank.value():
             await asyncio.sleep(0.1)
     pump.off()
 
@@ -77,16 +78,16 @@ async def pulse(pump, tank):
 async def water(cluster):
     """Run the pump while this node has the lock. If it fails, the other pump node takes over."""
     pump = cluster.output(Pin(PUMP, Pin.OUT, value=0), lock="pump")
-    tank = Pin(TANK, Pin.IN, Pin.PULL_UP)  # high while it has water
+    tank = Pin(TANK, Pin.IN, Pin.PULL_UP)  # low while it has water
     while True:
         try:
             async with cluster.lock("pump"):
                 while True:
                     await asyncio.sleep(1)
-                    await report_tank(cluster, tank.value())
-                    if tank.value() and await is_a_bed_dry(cluster):
+                    await report_tank(cluster, not tank.value())
+                    if not tank.value() and await is_a_bed_dry(cluster):
                         await pulse(pump, tank)
-                        await report_tank(cluster, tank.value())
+                        await report_tank(cluster, not tank.value())
                         await asyncio.sleep(SOAK_S)
         except raftnow.LockLost:
             print("lost the pump")

@@ -19,6 +19,7 @@ import raftnow
 
 CODE = "1234"
 FIRE_CELSIUS = 50
+FAILURES_MAX = 5  # readings in a row
 LED = 2
 HORN = 4
 SCL = 22
@@ -96,17 +97,32 @@ async def run_siren(cluster):
         horn.deinit()
 
 
+async def report_fire(cluster, is_fire):
+    """The key outlives this node, which the fire may destroy."""
+    try:
+        if is_fire != await cluster.get("fire"):
+            await cluster.set("fire", is_fire)
+    except (raftnow.Unavailable, raftnow.Indeterminate):
+        print("no quorum")
+
+
 async def run_kitchen(cluster):
-    """Report a fire. The key outlives the sensor, which the fire may destroy."""
-    sensor = BME280(i2c=I2C(0, scl=Pin(SCL), sda=Pin(SDA)))
+    """Look for a fire. A sensor that stays silent counts as one: its wires may have burnt."""
+    i2c = I2C(0, scl=Pin(SCL), sda=Pin(SDA))
+    sensor = None
+    failures = 0
     while True:
-        centidegrees, _, _ = sensor.read_compensated_data()
-        is_fire = centidegrees / 100 > FIRE_CELSIUS
         try:
-            if is_fire != await cluster.get("fire"):
-                await cluster.set("fire", is_fire)
-        except (raftnow.Unavailable, raftnow.Indeterminate):
-            print("no quorum")
+            sensor = sensor or BME280(i2c=i2c)
+            centidegrees, _, _ = sensor.read_compensated_data()
+        except OSError as error:
+            print("the fire sensor does not answer:", error)
+            failures += 1
+            if failures >= FAILURES_MAX:
+                await report_fire(cluster, True)
+        else:
+            failures = 0
+            await report_fire(cluster, centidegrees / 100 > FIRE_CELSIUS)
         await asyncio.sleep(1)
 
 

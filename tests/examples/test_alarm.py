@@ -64,6 +64,31 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
 
 @pytest.mark.needs("libraries")
 @pytest.mark.costly
+def test_fire_sensor_with_a_broken_wire_sounds_the_siren_but_a_glitch_does_not(tmp_path):
+    app = libraries.copy_example("alarm", tmp_path)
+    with Simulation(app, NODES, hardware=HARDWARE) as sim:
+        _, siren, kitchen = sim.nodes
+        bus = kitchen.board.i2c
+        sensor = dict(bus)
+        sim.run_until(lambda: sim.get("fire") is False)
+        is_broken = False
+        sim.always(lambda: is_broken or not siren.pin(HORN))
+
+        bus.clear()
+        sim.run(2)
+        bus.update(sensor)
+        sim.run(2)
+
+        is_broken = True
+        bus.clear()
+        sim.run_until(lambda: siren.pin(HORN), timeout=10)
+
+        bus.update(sensor)
+        sim.run_until(lambda: not siren.pin(HORN))
+
+
+@pytest.mark.needs("libraries")
+@pytest.mark.costly
 def test_closing_the_door_raises_no_alarm_if_an_app_was_pushed_while_it_stood_open(tmp_path):
     """The door's node then runs the old app and the new one after the same wake-up."""
     app = libraries.copy_example("alarm", tmp_path)

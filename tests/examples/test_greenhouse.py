@@ -9,24 +9,27 @@ from raftnow.testing import Simulation
 APP = Path(__file__).parents[2] / "examples" / "greenhouse.py"
 NODES = ["pump_a", "pump_b", "east", "west"]
 PUMP = 4
-TANK = 27
+TANK = 26
 SOIL = 34
 # Fractions of the sensor's range.
 DRY = 0.75
 WET = 0.4
 LOOSE = 0
 IN_AIR = 0.79
+ALARM = "the tank is dry, or its switch is loose"
 
 pytestmark = pytest.mark.costly
 
 
 @pytest.fixture
 def sim(app_file):
-    """The example with shorter times, once both beds have reported wet soil."""
+    """The example with shorter times, with a full tank, once both beds have reported wet soil."""
     source = APP.read_text().replace("MEASURES_S = 10", "MEASURES_S = 1")
     source = source.replace("WATER_S = 5", "WATER_S = 1").replace("SOAK_S = 30", "SOAK_S = 2")
     with Simulation(app_file(source, "greenhouse.py"), nodes=NODES) as sim:
         sim.always(lambda: len(pumping(sim)) <= 1)
+        for name in "pump_a", "pump_b":
+            sim.node(name).board.drive(TANK, lambda: 0)
         for bed in "east", "west":
             sim.node(bed).set_sensor(SOIL, WET)
         sim.run_until(lambda: sim.get("soil/east") == sim.get("soil/west") == 80)
@@ -72,19 +75,20 @@ def test_standby_takes_the_pump_over_and_never_runs_it_at_the_same_time(sim):
     sim.run_until(lambda: pumping(sim), timeout=15)
 
 
-def test_dry_tank_stops_the_pump_and_raises_the_alarm_until_it_is_filled(sim):
+@pytest.mark.parametrize("level", [1, None], ids=["dry", "loose wire"])
+def test_open_float_switch_stops_the_pump_and_raises_the_alarm_until_it_closes(sim, level):
     pumps = sim.node("pump_a"), sim.node("pump_b")
     sim.node("east").set_sensor(SOIL, DRY)
 
     sim.run_until(lambda: pumping(sim))
     for node in pumps:
-        node.press(TANK)
+        node.board.drive(TANK, lambda: level)
     sim.run_until(lambda: not pumping(sim), timeout=0.2)
-    sim.run_until(lambda: sim.get("alert/tank") == "the tank is dry", timeout=0.5)
+    sim.run_until(lambda: sim.get("alert/tank") == ALARM, timeout=0.5)
     assert stays_off(sim)
 
     for node in pumps:
-        node.release(TANK)
+        node.board.drive(TANK, lambda: 0)
     sim.run_until(lambda: pumping(sim) and sim.get("alert/tank") is None)
 
 

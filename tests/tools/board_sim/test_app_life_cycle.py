@@ -502,6 +502,7 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world.run(1500)
     world.admin.set_time(int(datetime(2026, 6, 1, 6).timestamp()))
     world.nodes[1].operate(34, 1)  # the knob of the thermostat
+    world.nodes[1].operate(26, 1)  # the float switch of the greenhouse
     world.nodes[1].operate(0, 1)  # the button of the lamp and of the quiz buzzer
     chip = world.nodes[1].platform.chip
     # The push only takes milliseconds, so a blinking output is still on when it completes.
