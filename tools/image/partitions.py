@@ -69,9 +69,21 @@ TWO_SLOTS = (
 )
 TWO_SLOTS_FLASH_BYTES = 8 << 20
 
+# On some larger flash chips, MicroPython 1.26 to 1.29 writes data above this address 16 MB too low,
+# over the firmware (its issue 19766). So on such a chip, the table ends the file system here.
+_SAFE_BYTES = 16 << 20
+LARGE_FLASH = (
+    *TWO_SLOTS,
+    PartitionEntry(TYPE_DATA, _SUBTYPE_VFS, SECOND_SLOT.end, _SAFE_BYTES - SECOND_SLOT.end, "vfs"),
+)
+
+TABLES = RAFTNOW, TWO_SLOTS, LARGE_FLASH  # all that a flashed board may have
+
 
 def table_for(flash_bytes: int) -> tuple[PartitionEntry, ...]:
     """Return the table that an erased board gets."""
+    if flash_bytes > _SAFE_BYTES:
+        return LARGE_FLASH
     return TWO_SLOTS if flash_bytes >= TWO_SLOTS_FLASH_BYTES else RAFTNOW
 
 
@@ -97,11 +109,13 @@ def unpack(table: bytes) -> list[PartitionEntry]:
 
 
 def with_file_system(partitions: Iterable[PartitionEntry]) -> list[PartitionEntry]:
-    """Return `partitions` plus the partition `vfs`, which MicroPython adds at boot.
+    """Return `partitions` with `vfs` as the last one. If they lack it, MicroPython adds it at boot.
 
-    `vfs` takes the rest of the flash. Here it is sized for the smallest chip that has room for it.
+    It then takes the rest of the flash, and here that of the smallest chip that has room for it.
     """
     partitions = list(partitions)
+    if partitions[-1].label == "vfs":
+        return partitions
     end = max(partition.end for partition in partitions)
     size = (MIN_FLASH_BYTES if end < MIN_FLASH_BYTES else TWO_SLOTS_FLASH_BYTES) - end
     return [*partitions, PartitionEntry(TYPE_DATA, _SUBTYPE_VFS, end, size, "vfs")]

@@ -459,6 +459,37 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
         assert loader._esp._port.baudrate == 115200
 
 
+@pytest.mark.parametrize(
+    ("flashed_as_mb", "last_partition"),
+    [(32, (0x4C0000, 16 << 20, "vfs")), (16, (0x290000, 0x4C0000, "ota_1"))],
+    ids=["blank", "flashed with the table of a smaller flash"],
+)
+def test_file_system_ends_at_16_mb_on_a_blank_board_and_flashing_again_keeps_it(
+    usb_host, small_image, flashed_as_mb, last_partition
+):
+    flash = usb_host.add(megabytes=32).flash.data
+    image = images.get(ESP32, small_image)
+    superblock = slice(0x4C0000, 0x4C0010)
+    with SerialBootloader(*ports.find()) as loader:
+        assert loader.flash_bytes == 32 << 20
+        loader.flash_bytes = flashed_as_mb << 20
+        loader.write(image, keep_data=False, progress=lambda done, of: None)
+        loader.flash_bytes = 32 << 20
+        flash[superblock] = bytes(16)
+        assert loader.contents() == Contents.DAMAGED
+        flash[superblock] = bytes(8) + b"littlefs"
+        flash[16 << 20] = 0  # No file system begins behind a partition `vfs`.
+        flash[partitions.OTADATA.address] = 0
+
+        assert loader.contents() == Contents.RAFTNOW
+        loader.write(image, keep_data=True, progress=lambda done, of: None)
+
+        last = partitions.unpack(loader.read(partitions.TABLE_ADDRESS, partitions.TABLE_BYTES))[-1]
+        assert (last.address, last.end, last.label) == last_partition
+        assert flash[superblock].endswith(b"littlefs")
+        assert flash[partitions.OTADATA.address] == 0xFF, "the slot that was written starts"
+
+
 def test_failure_to_load_the_stub_names_the_driver_for_a_mac(plug_in_chip, monkeypatch):
     real_command = ESPLoader.command
 

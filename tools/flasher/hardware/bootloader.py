@@ -314,12 +314,13 @@ class SerialBootloader:
     def contents(self) -> Contents:
         """Return what the flash holds."""
         if table := self._table():
-            return Contents.RAFTNOW if self._can_mount(table[-1].end) else Contents.DAMAGED
+            file_system = partitions.with_file_system(table)[-1]
+            return Contents.RAFTNOW if self._can_mount(file_system.address) else Contents.DAMAGED
         return Contents.NOTHING if self._is_free() else Contents.OTHER
 
     def _table(self) -> tuple[partitions.PartitionEntry, ...]:
         """Return the board's partition table if it is one of ours, or else ()."""
-        ours = partitions.RAFTNOW, partitions.TWO_SLOTS
+        ours = partitions.TABLES
         return next((each for each in ours if self.holds(TABLE_ADDRESS, partitions.pack(each))), ())
 
     def _is_free(self) -> bool:
@@ -363,7 +364,7 @@ class SerialBootloader:
         first_step = [image.bootloader]
         parts = [image.application]
         table = self._table() if keep_data else partitions.table_for(self.flash_bytes)
-        if table == partitions.TWO_SLOTS:
+        if partitions.SECOND_SLOT in table:
             # With a blank `otadata`, the first slot starts. The second may hold a frozen app with
             # its passwords. It is erased first, as a board that runs `image` is not written again.
             erased = partitions.OTADATA, partitions.SECOND_SLOT
