@@ -63,5 +63,6 @@ jobs:
         with:
           python-version: "3.x"
           check-latest: true
-      - run: make test
+      # Without PYTHON, make prefers the runner's own python3.14.
+      - run: make test PYTHON=python3
       - run: .ci/platforms

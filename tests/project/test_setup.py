@@ -10,6 +10,7 @@ import tarfile
 import tomllib
 import zipfile
 from importlib import metadata
+from types import SimpleNamespace
 
 import pytest
 from hatchling.builders.sdist import SdistBuilder
@@ -40,6 +41,13 @@ import importlib, sys
 sys.modules.update(dict.fromkeys(sys.argv[2:]))
 importlib.import_module(sys.argv[1])
 """
+
+
+@pytest.fixture(autouse=True)
+def _without_the_python_of_make_test(monkeypatch):
+    """`make test PYTHON=...` passes that on to each `make` that a test runs."""
+    monkeypatch.delenv("MAKEFLAGS", raising=False)
+    monkeypatch.delenv("PYTHON", raising=False)
 
 
 def run_python(*arguments: str, cwd=ROOT) -> str:
@@ -184,6 +192,42 @@ def test_venv_is_created_again_if_python_was_upgraded(tmp_path, has_its_packages
     assert ("-m venv --clear" in recipe) != has_its_packages
 
 
+@pytest.mark.parametrize(
+    ("version", "how", "is_created"),
+    [
+        ((3, 15), "argument", False),
+        ((3, 14), "argument", True),
+        ((3, 14), "environment", True),
+        ((3, 12), "argument", True),  # The recipe then says that it is too old.
+        ((3, 12), "environment", False),  # That one is meant for another program.
+        ((3, 14), "default", False),
+    ],
+)
+@pytest.mark.needs("make", "executable files", "coreutils")
+def test_venv_is_created_again_if_another_python_is_named(
+    tmp_path, monkeypatch, version, how, is_created
+):
+    def write_python(path, version):
+        pretend = f"import sys; sys.version_info = {version}"
+        run = f'exec "{sys.executable}" -S -c "{pretend}; $2"'
+        write_program(path, f'[ "$1" = -c ] || exit 0; {run}')
+
+    (tmp_path / "bin").mkdir()
+    write_python(tmp_path / "bin" / "python", (3, 15))
+    other = tmp_path / f"python{(ROOT / '.python-version').read_text().strip()}"
+    write_python(other, version)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    if how == "environment":
+        monkeypatch.setenv("PYTHON", str(other))
+    arguments = [f"PYTHON={other}"] if how == "argument" else []
+    stamp = tmp_path / "created"
+    stamp.touch()
+
+    recipe = make("--dry-run", f"VENV={tmp_path}", f"CREATED={stamp}", str(stamp), *arguments)
+
+    assert ("-m venv --clear" in recipe) == is_created
+
+
 @pytest.mark.costly
 @pytest.mark.needs("make", "executable files", "coreutils")
 def test_settings_of_pip_do_not_send_the_packages_elsewhere(tmp_path, monkeypatch):
@@ -282,6 +326,23 @@ def test_each_stage_of_ci_is_a_job_on_github():
 
     assert done.returncode == 2
     assert set(done.stderr.partition(": ")[2].split()) == set(jobs.split(", "))
+
+
+@pytest.mark.parametrize(
+    ("version", "machine", "advice"),
+    [
+        ((3, 14), "x86_64", "run 'make setup FOR=test'"),
+        ((3, 15), "x86_64", "add PYTHON=python3.14 to your make command"),
+        ((3, 15), "aarch64", "only for Linux on a PC"),
+    ],
+)
+def test_missing_micropython_has_advice_for_this_computer(monkeypatch, version, machine, advice):
+    monkeypatch.setitem(sys.modules, "micropython_run", None)
+    monkeypatch.setattr(interpreter, "sys", SimpleNamespace(platform="linux", version_info=version))
+    monkeypatch.setattr(platform, "machine", lambda: machine)
+
+    with pytest.raises(interpreter.InterpreterMissing, match=advice):
+        interpreter.library()
 
 
 @pytest.mark.needs("executable files")
