@@ -61,24 +61,37 @@ jobs:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [stage, spec, home-assistant]
     runs-on: ubuntu-latest
-    permissions:
-      contents: write
+    # On the runner itself, AppArmor denies Mosquitto a config in a temporary folder.
+    container: python:3.14-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # A test updates boards from the firmware of an old commit.
-          persist-credentials: false  # Only the last step needs the token that can write.
-      - uses: actions/setup-python@v5
-        with:
-          python-version-file: .python-version
-      - run: sudo apt-get update && xargs sudo apt-get install --yes mosquitto prometheus xvfb <host_ui/viewer/debian-packages.txt
+      - run: git config --system --add safe.directory "$PWD"
+      - run: apt-get update && xargs apt-get install --yes --no-install-recommends mosquitto prometheus xvfb xauth <host_ui/viewer/debian-packages.txt
       - run: .ci/release "${GITHUB_REF_NAME#v}" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-      - run: gh release create "$GITHUB_REF_NAME" --notes-file build/release/notes.md build/release/*.{whl,tar.gz,bin}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          path: build/release
+
+  # The container has no `gh`, and only this job needs a token that can write.
+  publish:
+    needs: release
+    runs-on: ubuntu-latest
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+      - run: gh release create "$GITHUB_REF_NAME" --notes-file notes.md *.{whl,tar.gz,bin}
         env:
           GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
 
   site:
-    needs: release
+    needs: publish
     runs-on: ubuntu-latest
     permissions:
       contents: read

@@ -11,7 +11,9 @@ permissions:
 
 jobs:
   campaign:
-    runs-on: ubuntu-latest  # it has Java, which the specification needs
+    runs-on: ubuntu-latest
+    # On the runner itself, AppArmor denies Mosquitto a config in a temporary folder.
+    container: python:3.14-bookworm
     strategy:
       fail-fast: false
       matrix:
@@ -30,10 +32,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # A test updates boards from the firmware of an old commit.
-      - uses: actions/setup-python@v5
-        with:
-          python-version-file: .python-version
-      - run: sudo apt-get update && xargs sudo apt-get install --yes mosquitto prometheus xvfb <host_ui/viewer/debian-packages.txt
+      - run: git config --system --add safe.directory "$PWD"
+      - run: apt-get update && xargs apt-get install --yes --no-install-recommends default-jre-headless mosquitto prometheus xvfb xauth <host_ui/viewer/debian-packages.txt
       # A campaign counts up from its first seed, so each night gets a range of 10,000.
       - run: make ${{ matrix.target }} SEED=${{ github.run_number }}0000
 

@@ -40,14 +40,20 @@ class Mosquitto:
         self._rules = folder / "mosquitto.acl"
         self._rules.write_text(_ALLOW_ALL)
         config.write_text(_CONFIG % (self.port, self._rules, getpass.getuser()))
+        self._log = folder / "mosquitto.log"
         self._command = [program, "-c", config]
         self.start()
 
     def start(self) -> None:
-        self._process = subprocess.Popen(self._command, stderr=subprocess.DEVNULL)
+        """Start it, and wait until it listens. Raises VirtualBoardError if it exits instead."""
+        with self._log.open("wb") as log:
+            self._process = subprocess.Popen(self._command, stderr=log)
         until(self._is_listening)
 
     def _is_listening(self) -> bool:
+        if (code := self._process.poll()) is not None:
+            error = self._log.read_text("utf-8", "replace").strip()
+            raise VirtualBoardError(f"mosquitto has exited with {code}: {error}")
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
