@@ -126,7 +126,7 @@ LIMITS = [
     ),
     # Raft
     Limit(
-        "Log indexes, and so session ids and fencing tokens",
+        "Log indexes, and so session ids",
         COUNTER_LIMIT,
         _WRITES,
         f"Writes are rejected, and no leader is elected. {_REBUILD}",

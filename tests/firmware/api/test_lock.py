@@ -1,8 +1,10 @@
 """`cluster.lock` and ephemeral keys, as apps use them."""
 
 import asyncio
+import json
 
 import raftnow
+from raftnow.firmware.config import TOKEN_BASE_MAX
 from tests.support.portable.app_nodes import Nodes, together
 from tests.support.portable.network import raises
 
@@ -24,6 +26,22 @@ def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
     # If two tasks were inside at once, their tokens would be interleaved.
     assert tokens_at_entry_and_exit == sorted(tokens_at_entry_and_exit)
     assert len(set(tokens_at_entry_and_exit)) == 4
+
+
+def test_tokens_above_the_small_integers_of_a_chip_rise_and_can_be_stored():
+    for base in (1 << 30) - 1, TOKEN_BASE_MAX:
+        nodes = Nodes(**json.loads('{"token_base": %d}' % base))
+
+        async def store_token(cluster):
+            async with cluster.lock("pump") as lock:
+                await cluster.update({"token": lock.token}, lock=lock)
+                assert await cluster.get("token") == lock.token
+            return lock.token
+
+        first = nodes.do(store_token(nodes[1]), ms=1000)
+        second = nodes.do(store_token(nodes[2]), ms=1000)
+
+        assert base < first < second < base + 100
 
 
 def test_lost_lock_cancels_the_body_once_and_raises_even_if_the_body_ignores_the_cancellation():

@@ -11,6 +11,7 @@ from raftnow.tools.admin import backup
 from raftnow.tools.admin.saved_time import SavedTime
 from raftnow.tools.admin.status import checks
 from raftnow.tools.flasher import Refusal
+from raftnow.tools.flasher.commands import rebuild
 from raftnow.tools.flasher.planner import plan
 from raftnow.tools.flasher.steps import writer
 from tests.rigs.fuzz import campaign
@@ -58,6 +59,13 @@ def test_rebuild_that_forgets_the_channel_is_detected(monkeypatch):
     monkeypatch.setattr(plan, "_channel_of", lambda surveys: surveys[0].cluster.channel)
 
     assert "channel" in first_violation("set_channel,renew_secret")["facts"]
+
+
+@pytest.mark.parametrize("base", [0, plan.TOKEN_MARGIN], ids=["no base", "always the same base"])
+def test_rebuild_that_sets_the_tokens_back_is_detected(monkeypatch, base):
+    monkeypatch.setattr(rebuild, "_next_token_base", lambda *_: base)
+
+    assert first_violation("renew_secret")["property"] == "fencing token"
 
 
 def test_advice_of_status_that_names_no_cluster_is_detected(monkeypatch):

@@ -329,6 +329,23 @@ def test_rebuild_erases_the_idle_slot(cluster):
 
 
 @pytest.mark.nightly
+def test_firmware_that_refuses_a_token_base_runs_until_a_rebuild_and_then_returns(
+    cluster, monkeypatch
+):
+    load = b"        config = load()"
+    refusal = b"\n        if b'token_base' in open('raftnow-config.json', 'rb').read():"
+    refusal += b" raise ConfigError('unknown setting')"
+    monkeypatch.setitem(FAULTS, "baseless", ("start", load, load + refusal))
+    assert "node 1: confirmed" in cluster.update("baseless", 1)
+    cluster.release = OLD
+    cluster.run("cluster", "rebuild", "--yes", "--app", cluster.owner.folder / "app.py")
+
+    assert "node 1 runs its old firmware again" in cluster.update("baseless", 1, code=1)
+    assert "node 1: confirmed" in cluster.update(2, 1)
+    assert cluster.run("get", "motto").strip() == "carry on"
+
+
+@pytest.mark.nightly
 def test_selftest_tries_a_rollback_and_an_update_on_one_follower(cluster):
     cluster.run("transfer-leader", 1)
 

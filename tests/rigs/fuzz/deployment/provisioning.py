@@ -13,6 +13,8 @@
                      of day. It gives the new secret to the boards on USB alone, and leaves none of
                      their files. It runs no app or gateway on a store that is not restored, and
                      leaves no old majority running unless it is told to.
+    fencing token    A rebuilt cluster's tokens are higher than all those of the clusters before it,
+                     and all its nodes add the same base.
     advice           The advice of a command that fails leads to its aim: see advice.py.
                      Each command line that is printed names the file of the command that prints it.
 
@@ -34,6 +36,7 @@ from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.metadata import APP
 from raftnow.firmware.services.expiry import with_ttl
+from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import COMMITTED, LEADER, REMOVED
 from raftnow.tools.app import packing
@@ -59,6 +62,7 @@ EVERYTHING = frozenset({FLASHED_APP, PUSHED_APP, SETTINGS, FILES, JOURNAL, IDENT
 FEATURES = {"collector": 0.35, "gateway": 0.25, "battery": 0.35}
 _SPARE_BOARDS = 1
 _COMMIT_MS = 300
+_LOCK_TTL_MS = 2000
 _AWAKE_MS = 2000
 _ASLEEP_MS = 20_000
 _WRITTEN = "of "  # The keys of the checks begin with this, and then name their cluster.
@@ -146,6 +150,10 @@ class BoardPool(Deployment):
         self._inherited: dict[str, set[str]] = defaultdict(set)
         self._ever_committed: set[str] = set()
         self._writes = 0
+        # {cluster: the one from which it was rebuilt}
+        self._predecessors: dict[str, str] = {}
+        self._highest_tokens: dict[str, int] = defaultdict(int)
+        self._token_bases: dict[str, int] = {}
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = super()._new_file(voters)
@@ -236,9 +244,34 @@ class BoardPool(Deployment):
         journals = [_keys_on(board) for board in boards if cluster_of(board) == cluster]
         return self._committed[cluster] & set().union(*journals)
 
+    def token_of(self, node: DeploymentNode) -> int:
+        """Enter a lock on `node`, and return its fencing token, or 0 if that does not succeed."""
+        leases = node.leases
+        claim = leases.claim(LOCK + b"pump", _LOCK_TTL_MS)
+        self.world.run_until_true(lambda: not node.alive or leases.enter(claim), _COMMIT_MS)
+        leases.release(claim)
+        return claim.token
+
+    def _check_tokens(self) -> None:
+        """Take a lock on each leader, and check "fencing token"."""
+        for node in self.world.alive():
+            cluster = cluster_of(node.board)
+            base = config_of(node.board).get("token_base", 0)
+            if self._token_bases.setdefault(cluster, base) != base:
+                facts = f"board {node.board.mac} has the base {base}, unlike the rest of {cluster}"
+                raise self.world.violation("fencing token", facts)
+            if not (node.alive and node.raft.role == LEADER and (token := self.token_of(node))):
+                continue
+            self._highest_tokens[cluster] = max(self._highest_tokens[cluster], token)
+            while cluster := self._predecessors.get(cluster, ""):
+                if token <= (highest := self._highest_tokens[cluster]):
+                    facts = f"board {node.board.mac} gets {token}, after {highest} in {cluster}"
+                    raise self.world.violation("fencing token", facts)
+
     def write_and_check(self) -> None:
-        """Write a new key through each leader. Check "lost write" and "foreign key"."""
+        """Write a new key through each leader. Check "lost write", "foreign key" and the tokens."""
         world = self.world
+        self._check_tokens()
         writes = []
         for node in world.alive():
             if node.raft.role == LEADER:
@@ -270,8 +303,9 @@ class BoardPool(Deployment):
         if lost:
             raise self.world.violation("saved store", f"no copy is left of {sorted(lost)}")
 
-    def inherit(self, cluster: str, keys: set[str], is_restored: bool) -> None:
-        """Allow the rebuilt `cluster` the `keys` of its backup. If `is_restored`, demand them."""
+    def inherit(self, cluster: str, old: str, keys: set[str], is_restored: bool) -> None:
+        """Allow `cluster`, made from `old`, its backup's `keys`. If `is_restored`, demand them."""
+        self._predecessors[cluster] = old
         self._inherited[cluster] = keys
         if is_restored:
             self._committed[cluster] |= keys

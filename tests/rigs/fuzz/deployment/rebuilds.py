@@ -120,7 +120,8 @@ class WatchedRebuild:
             self._require(not is_finished, "the secret stays")
             return
         name = cluster_in(new)
-        self._pool.inherit(name, self.check_backup(), is_restored=not new.restore_from)
+        keys = self.check_backup()
+        self._pool.inherit(name, cluster_in(old), keys, is_restored=not new.restore_from)
         is_unheard = warns_of_others and not self._can_listen
         self._require(is_unheard or not self._must_refuse, "an old majority goes on running")
         self._require(new.cluster_id != old.cluster_id, "the cluster id stays")
