@@ -52,7 +52,7 @@ class Turns:
         A call that has timed out, or is no longer wanted, sends nothing and so delays no other.
         """
         async with self._places:
-            if is_wanted() and self.now_ms() < self.deadline_ms(queued_ms):
+            if is_wanted() and not self.is_late(queued_ms):
                 await self._pace.wait()
             yield
 
@@ -63,3 +63,7 @@ class Turns:
     def deadline_ms(self, queued_ms: int) -> float:
         """Return when a call times out. None does so merely because the queue is long."""
         return max(queued_ms, self._answered_ms) + self._timeout_ms
+
+    def is_late(self, queued_ms: int) -> bool:
+        """Return True if a call that was made at `queued_ms` has timed out."""
+        return self.now_ms() >= self.deadline_ms(queued_ms)

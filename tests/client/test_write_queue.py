@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+from collections import Counter
 from random import Random
 
 import pytest
@@ -185,6 +186,17 @@ def count_writes(demo):
     return frames
 
 
+@pytest.mark.parametrize("calls", [3, 4, 2000])
+def test_many_waiting_adds_are_sent_as_three(demo, calls):
+    async def script(cluster):
+        await cluster.set("a", 0)
+        frames = count_writes(demo)
+        await asyncio.gather(*(cluster.add("a") for _ in range(calls)))
+        return await cluster.get("a"), len(frames)
+
+    assert run(demo, script)[0] == (calls, 3)
+
+
 @pytest.mark.parametrize("calls, sent", [(3, 3), (4, 3), (3000, 4)])
 def test_only_the_last_three_of_many_waiting_sets_are_sent(demo, calls, sent):
     async def script(cluster):
@@ -240,6 +252,42 @@ def test_merged_adds_return_their_own_sums_and_only_those_that_overflow_fail(dem
     assert results[:10] == list(range(2**31 - 1 - 27, 2**31, 3))
     assert [type(result) for result in results[10:]] == 4 * [raftnow.Rejected]
     assert value is None
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("keys", [1, 12])
+@pytest.mark.parametrize("gap_s", [0.02, 0], ids=["stream", "burst"])
+def test_outage_leaves_few_adds_indeterminate_and_the_others_safe_to_repeat(demo, keys, gap_s):
+    names = itertools.cycle(range(keys))
+
+    async def script(cluster):
+        await cluster.set("a", 0)
+        demo.network.loses = is_forward  # The host still hears the nodes.
+        asyncio.get_running_loop().call_later(6, setattr, demo.network, "loses", lambda _: False)
+        results = await every(gap_s, 400, lambda: cluster.add(f"k{next(names)}"))
+        return results, sum(value for _, value in await cluster.items("k"))
+
+    (results, stored), _ = run(demo, script, timeout=2)
+
+    kinds = Counter(map(type, results))
+    assert 0 < kinds[raftnow.Indeterminate] <= 6 * min(keys, 8)  # one a second in each turn
+    assert kinds.keys() <= {int, raftnow.Indeterminate, raftnow.Unavailable}
+    assert kinds[int] <= stored <= kinds[int] + kinds[raftnow.Indeterminate]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("delay_ms, limit_s", [(700, None), (50, 3.02)], ids=["slow", "impatient"])
+def test_stream_of_adds_succeeds_again_after_an_outage(demo, delay_ms, limit_s):
+    async def script(cluster):
+        await cluster.set("a", 0)
+        demo.network.delay_ms = delay_ms
+        demo.network.loses = is_forward
+        asyncio.get_running_loop().call_later(7, setattr, demo.network, "loses", lambda _: False)
+        return await every(0.02, 800, lambda: asyncio.wait_for(cluster.add("a"), limit_s))
+
+    results, _ = run(demo, script, timeout=3)
+
+    assert {type(result) for result in results[-200:]} == {int}
 
 
 def test_cancelled_write_is_not_applied_after_a_later_one_while_an_older_one_is_pending(demo):
