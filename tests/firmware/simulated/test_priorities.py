@@ -1,15 +1,19 @@
 """Under overload, lock renewals come first, then reads and writes, and bulk work last."""
 
+from functools import partial
+
 import pytest
 
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.framing import TYPE_AT
-from raftnow.raft.wire.message import COMMITTED
+from raftnow.raft.wire.message import COMMITTED, INDETERMINATE
+from raftnow.tools.sim.observer import Proposal
 from raftnow.tools.sim.workloads.holders import Holder
 from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.fuzz import campaign
+from tests.rigs.fuzz.overload_runs import Overload
 from tests.support.worlds import settled_world
 
 
@@ -89,6 +93,23 @@ def test_overloaded_cluster_keeps_its_lock_and_its_returning_nodes_catch_up(seed
 
     assert {"writers", "long_values", "excess", "outages"} <= set(result["faults"])
     assert result["ok"], result["violation"]
+
+
+@pytest.mark.slow
+def test_only_the_first_write_after_a_restart_may_time_out_among_20_nodes(monkeypatch):
+    run = partial(campaign.run, 19100064, nodes=20, seconds=30, profile="load")
+    result = run()
+    assert result["ok"], result["violation"]
+
+    write = Overload._write
+
+    def time_out_after_a_restart(self, node):
+        if node.boots == 1:
+            return write(self, node)
+        return Proposal(node.id, b"", node.world.now_us, code=INDETERMINATE)
+
+    monkeypatch.setattr(Overload, "_write", time_out_after_a_restart)
+    assert run()["violation"]["property"] == "service"
 
 
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])

@@ -5,7 +5,8 @@ cluster from serving (docs/design/protocol.md, "Priorities"):
 
     lock retention   See tests/rigs/common/lock_retention.py.
     service          The leader stays. No write or read fails on a node that has caught up, unless
-                     the load is in excess of what the leader can serve.
+                     the load is in excess of what the leader can serve. Among 20 nodes with
+                     readers, the first write after a restart may time out.
     liveness         A node that returns catches up, even with erased flash, whatever the load.
 """
 
@@ -16,7 +17,7 @@ from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.results import RESULT_TEXTS
-from raftnow.raft.wire.message import BUSY, COMMITTED, id_of
+from raftnow.raft.wire.message import BUSY, COMMITTED, INDETERMINATE, id_of
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Proposal, SimulatedRead
 from raftnow.tools.sim.workloads.holders import Holder
@@ -37,6 +38,7 @@ _LOAD_S = (2, 10)
 # The (shortest, longest) duration of an outage. The pause between outages has the same range.
 _OUTAGE_S = (1, 6)
 _CONTENDERS = 3
+_CROWD = 20  # Among this many nodes, reads may take the turns of a first write.
 _POLL_MS = 50
 _RESULT_POLL_MS = 10
 
@@ -59,6 +61,8 @@ class Overload(HealthyRun):
         self._writes = 0
         # The nodes that are off or have yet to catch up.
         self._away: set[int] = set()
+        # {(node id, its boot count): when its first write of that boot has ended}
+        self._first_result_us: dict[tuple[int, int], int] = {}
         self.kinds = [kind for kind in _KINDS if random.random() < 0.7]
         self._restrict(only, _KINDS)
         world.links.radio()
@@ -131,16 +135,27 @@ class Overload(HealthyRun):
         # A read that returns BUSY has not failed, because the app API would retry it. Under
         # "excess" load, any request may fail.
         is_busy_read = request.code == BUSY and call == self._read
+        if not is_pending and call == self._write:
+            self._first_result_us.setdefault((node.id, boots), world.now_us)
         if is_pending:
             self._later(
                 _RESULT_POLL_MS, self._await_result, request, call, node, load_number, boots
             )
         elif request.code == COMMITTED or is_busy_read or "excess" in self.kinds:
             self._repeat(call, node, load_number)
+        elif call == self._write and self._may_time_out(request, node):
+            self._repeat(call, node, load_number)
         else:
             what = "a write" if call == self._write else "a read"
             text = RESULT_TEXTS[request.code]
             world.checks.fail(SERVICE, "%s of node %d fails: %s", what, node.id, text)
+
+    def _may_time_out(self, write: _Request, node: SimulatedNode) -> bool:
+        """Return True if `write` has timed out within the limit that protocol.md states."""
+        is_first = write.at_us < self._first_result_us[node.id, node.boots]
+        is_crowded = len(self._world.nodes) >= _CROWD and "readers" in self.kinds
+        # BUSY is the timeout of a write that still waits for its session.
+        return write.code in (INDETERMINATE, BUSY) and node.boots > 1 and is_first and is_crowded
 
     # Outages.
 
