@@ -41,12 +41,16 @@ _CUT_OFF_MS = const(1500)
 _CONNECT_MS = const(3000)
 # After an unexpected error, the gateway tries again this much later, if it is still appointed.
 _RETRY_MS = const(60_000)
+# Reason codes (MQTT 5, 2.4).
+_BAD_CREDENTIALS = const(0x86)
+_NOT_AUTHORIZED = const(0x87)
+_SHUTTING_DOWN = const(0x8B)
 # The text that the console shows for each kind of report.
 _STATES = (
     "is active",
     "waits for the Wi-Fi",
     "gets no answer from the broker: check its name or address",
-    "is rejected by the broker (MQTT code {}): check the user and password",
+    "is rejected by the broker (MQTT code {}): see the broker's log",
     "has failed: please report the error above",
     "connects to the broker",
 )
@@ -197,6 +201,11 @@ class Gateway(Appointer):
                 text = "finds a broker without MQTT 5: update the broker"
             elif kind == REJECTED and number == DENIED:
                 text = "is denied its topics: check the broker's access rules"
+            elif kind == REJECTED and number in (_BAD_CREDENTIALS, _NOT_AUTHORIZED):
+                text = "is rejected by the broker (MQTT code %d): check the user and password"
+                text %= number
+            elif kind == REJECTED and number == _SHUTTING_DOWN:
+                text = "is disconnected, because the broker shuts down"
             print("raftnow: the MQTT gateway", text)
 
     def _advance(self, task: "Generator[None, None, None]", now_ms: int) -> None:

@@ -250,6 +250,22 @@ async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behi
     assert seen == [None, 1, 2]
 
 
+@pytest.mark.parametrize("has_watched", [False, True])
+def test_call_on_a_closed_connection_says_so_at_once(demo, has_watched):
+    async def script():
+        async with raftnow.connect() as cluster:
+            watcher = cluster.watch("a")
+            if has_watched:
+                await anext(watcher)
+        began_ms = demo.world.now_ms
+        for call in cluster.get("a"), cluster.set("a", 1), cluster.nodes(), anext(watcher):
+            with pytest.raises(raftnow.Unavailable, match="the connection is closed"):
+                await call
+        assert demo.world.now_ms - began_ms < 100
+
+    asyncio.run(script())
+
+
 def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
     # Both attempts fail while they connect, so they need no script.
     with pytest.raises(raftnow.Unavailable, match="with --cluster.* run 'raftnow demo'"):

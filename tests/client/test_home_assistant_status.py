@@ -16,6 +16,7 @@ from raftnow.firmware.home_assistant.gateway_appointer import (
     UNKNOWN_NAME,
 )
 from raftnow.firmware.home_assistant.mqtt import DENIED
+from tests.support.portable.gateway_testbed import GatewayTestbed
 
 NODE = 3
 CHANNEL = 6
@@ -47,6 +48,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
         (NO_BROKER, UNKNOWN_NAME, "cannot look up"),
         (REJECTED, DENIED, "access rules"),
         (REJECTED, 0x87, "rejects the user 'me'"),
+        (REJECTED, 0x8B, "10.0.0.5 has shut down"),
         (REJECTED, 0x8E, "another cluster with the same name"),
         (REJECTED, 1, "10.0.0.5 is a broker without MQTT 5"),
         (REJECTED, 0x97, "code 151"),
@@ -63,3 +65,16 @@ def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
 
     assert what in description["message"]
     assert description["hint"]
+
+
+@pytest.mark.parametrize(
+    "code, words",
+    [(0x8B, "the broker shuts down"), (0x86, "user and password"), (0x97, "the broker's log")],
+)
+def test_gateway_names_the_brokers_reason_on_its_console(capsys, code, words):
+    testbed = GatewayTestbed()
+
+    testbed.broker.disconnect(code)
+    testbed.run(100)
+
+    assert words in capsys.readouterr().out

@@ -14,6 +14,7 @@ from raftnow.tools.board_sim.conditions import Invariant
 from raftnow.tools.board_sim.cpython_errors import simulator_limit
 from raftnow.tools.board_sim.display_text import read_text
 from raftnow.tools.board_sim.fake_chip import Blocked, Reset
+from raftnow.tools.board_sim.networking import NO_NAMES
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.faults.fault_log import FaultLog
 from raftnow.tools.sim.observer import Observer
@@ -122,6 +123,8 @@ class FailureMonitor(Observer[AppNode]):
                 what = f"was disabled: {error}"
             elif isinstance(error, Reset):
                 what = f"had to be forcibly restarted: {error}"
+            elif isinstance(error, OSError) and error.strerror == NO_NAMES:
+                what += f". {NO_NAMES}"
             elif limit := simulator_limit(error):
                 what += f". {limit}"
             self.record(f"the app on {self._simulation.node(node.id).name} {what}", error)

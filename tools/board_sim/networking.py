@@ -16,6 +16,7 @@ from raftnow.firmware.apps.lock_guard import IN_LOOKUP, IN_SOCKET, NEEDS_TIMEOUT
 from raftnow.firmware.services import is_ip_address
 from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.board_sim.filesystem import errno, os_error
+from raftnow.tools.board_sim.stdlib import HOW_TO_SUPPLY
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
 # Practically infinite: such a wait ends only when the node stops its app.
@@ -27,6 +28,7 @@ _ROUND_TRIPS_MS = 50
 _SOCKET_CALLS = 2
 _LIBRARY_CALLS = _SOCKET_CALLS + 2
 _NO_SUCH_HOST = -202
+NO_NAMES = f'The simulator resolves no host names: supply `board.modules["socket"]` {HOW_TO_SUPPLY}'
 _NO_ADDRESSES = ("0.0.0.0",) * 4
 _NETWORK = {
     "STA_IF": 0,
@@ -223,7 +225,10 @@ class Networking:
         host = _as_str(host) or "0.0.0.0"
         self.look_up(host, _SOCKET_CALLS)
         if not (is_ip_address(host) or self.is_silent(host)):
-            raise os_error(_NO_SUCH_HOST)
+            error = os_error(_NO_SUCH_HOST)
+            if self.is_connected():  # Otherwise a board would fail too.
+                error.strerror = NO_NAMES
+            raise error
         return [(_SOCKET["AF_INET"], _SOCKET["SOCK_STREAM"], 0, host, (host, port))]
 
     def _shortcut(self, method: str, /, url: str, **options: Any) -> NoReturn:

@@ -71,6 +71,18 @@ def test_sendto_takes_an_address_but_no_host_name(tmp_path):
         output_of(tmp_path, call.format("example.org"), Simulation.internet_on)
 
 
+def test_lookup_that_only_the_simulator_fails_says_so(tmp_path):
+    call = "socket.getaddrinfo('time.example', 123)"
+    [offline] = output_of(tmp_path, call, Simulation.router_off)
+    assert "-202" in offline
+    assert "simulator" not in offline
+
+    source = CALLS.format(call=call, calls=1).replace("except OSError", "except KeyError")
+    with pytest.raises(SimulationFailure, match=r"OSError\(-202\). The simulator resolves no"):
+        with Simulation(write(tmp_path, {"a.py": source}), nodes=1) as sim:
+            sim.run(10)
+
+
 def test_ntptime_needs_wifi(tmp_path):
     call = "ntptime.settime() or time.gmtime()[:3]"
     assert output_of(tmp_path, call, Simulation.internet_on) == ["(2026, 1, 1) after 0"]
