@@ -12,7 +12,7 @@ Each row may import only the rows below it, and the core (`raft`). `make lint` e
     services/          leases, expiry, channels, the time of day, fault injection, restarts, updates
     node/              what a node needs to elect and commit; the only code that changes the core
     config/            the board's settings
-    store/, flash/     the state machine; the journal and the names in NVS
+    store/, flash/     the state machine; the journal, the names in NVS, and the choice of a slot
     auth.py            the encryption and authentication of all frames
     frame_types.py     the frames that it adds to those of the core
     versions.py        what an update by radio must leave as it is

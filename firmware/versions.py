@@ -13,5 +13,5 @@ DIGEST = const(b"")
 START_FILES = const(1)
 # Raise this if the firmware needs another config file than the last one did.
 CONFIG = const(1)
-# Raise this if the firmware stores anything that the last one cannot read.
+# Raise this if the firmware stores anything that the last one refuses or misreads.
 STORED_FORMATS = const(1)

@@ -1,18 +1,16 @@
-"""The board's application partitions, and ESP-IDF's choice between them ("Over The Air Updates").
-
-The partition `otadata` has two records. Each selects a slot, and has a state. At a reset, the
-bootloader makes a new record "pending verify", and a pending one "aborted".
-"""
+"""The board's application partitions. firmware.flash.otadata explains the choice between them."""
 
 import os
 from errno import ENOENT
 
+import machine
 from esp32 import Partition
 
-from raftnow.firmware import versions
+from raftnow.firmware import unload, versions
 from raftnow.firmware.apps.app_files import FLASHED
 from raftnow.firmware.board import supervisor
 from raftnow.firmware.flash import nvs
+from raftnow.firmware.flash.otadata import end_way_back, is_rolled_back, take_way_back, way_back
 from raftnow.firmware.node.admin import REQUESTED
 from raftnow.firmware.node.update_requests import ON_TRIAL, ROLLED_BACK, SETTLED
 from raftnow.raft.wire.message import const
@@ -21,13 +19,18 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_STATE_AT = const(24)  # in a record
-_ABORTED = const(b"\4\0\0\0")
+unload("flash.otadata")  # It takes heap only as long as this module does.
+
 _OTA_1 = const(0x11)  # the subtype of the second slot
 
 
 def _partition(which: int) -> "Any":
     return Partition(which)  # type: ignore[unknown to the stubs]
+
+
+def _find_otadata() -> "list[Any]":
+    """Return a list with the partition `otadata`, which is empty on a board with one slot."""
+    return Partition.find(Partition.TYPE_DATA, label="otadata")
 
 
 class BoardSlots:
@@ -47,14 +50,12 @@ class BoardSlots:
         places = [each.info() for each in Partition.find(Partition.TYPE_DATA)]
         self.flash_mb = max([place[2] + place[3] for place in places]) >> 20
 
-        state = bytearray(len(_ABORTED))
-        for otadata in Partition.find(Partition.TYPE_DATA, label="otadata"):
+        for otadata in _find_otadata():
+            self._otadata = otadata
             self.idle = self.running.get_next_update()
             self.is_selected = _partition(Partition.BOOT).info() == self.running.info()
-            for record in 0, 1:
-                otadata.readblocks(record, state, _STATE_AT)
-                if state == _ABORTED:
-                    self.state = ROLLED_BACK
+            if is_rolled_back(otadata):
+                self.state = ROLLED_BACK
         if supervisor.is_on_trial:
             self.state = ON_TRIAL
 
@@ -67,6 +68,9 @@ class BoardSlots:
             if error.errno != ENOENT:
                 raise
             return b""
+
+    def end_way_back(self) -> None:
+        end_way_back(self._otadata)
 
     def start_idle(self) -> None:
         # The next boot calls `switch`. Now its check of the image would block a lock's holder. And
@@ -97,3 +101,24 @@ def switch() -> None:
         supervisor.log("the new firmware is damaged, or does not suit this chip: %r" % error)
         return
     supervisor.restart(REQUESTED)
+
+
+def go_back(why: str) -> None:
+    """Restart with the firmware that ran before the last update. Return if there is no way back.
+
+    Call this only at boot, when nothing else is left but to stop, for the reason `why`.
+    """
+    for otadata in _find_otadata():
+        sector = way_back(otadata)
+        if sector is not None:
+            from raftnow.firmware.apps.settings_files import undo_give_up
+
+            why += ": back to the firmware from before the update"
+            print("raftnow:", why)
+            supervisor.log(why)
+            crashes = supervisor.get_crashes()
+            crashes.forget()
+            crashes.record_clean_stop()
+            undo_give_up(crashes)
+            take_way_back(otadata, sector)
+            machine.reset()

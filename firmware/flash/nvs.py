@@ -8,7 +8,7 @@ GOOD_APP = "good program"
 TEST_APP = "test app"
 # The pushed settings that have passed their trial.
 SETTINGS = "settings"
-# The value of SETTINGS before the latest trial.
+# The value of SETTINGS before the latest trial, or before crashes have made the node give it up.
 PREVIOUS_SETTINGS = "old settings"
 # Identifies the settings that are on trial. If the trial fails, the number is negated.
 TRIAL = "trial"

@@ -2,7 +2,7 @@
 
 The node keeps no record of a transfer. The host compares the hashes of sectors, and asks for
 whatever is still wrong. New firmware starts on trial: until the host confirms it, every restart
-returns to the old one.
+returns to the old one. Afterwards, repeated crashes do, until the next update changes its slot.
 """
 
 from hashlib import sha256
@@ -120,14 +120,17 @@ class Updater:
                 _check(idle, number, data[4:])
                 self._start_ms = self._replica.now_ms() + _ANSWER_MS
         else:
-            self._check_writable()
+            sector = number // SECTOR if operation == requests.WRITE else number
+            if sector != requests.SPARE_SECTOR:
+                self._check_writable()
+                slots.end_way_back()
             _write(running, idle, operation, number, data)
         return None
 
     def _check_writable(self) -> None:
         # During a trial, the idle slot holds the firmware to return to.
         if self._start_ms or self._slots.state == ON_TRIAL:
-            raise ValueError("it is trying new firmware")
+            raise ValueError(requests.TRYING)
 
 
 def _write(running: "Slot", idle: "Slot", operation: int, number: int, data: bytes) -> None:
@@ -148,7 +151,7 @@ def _write(running: "Slot", idle: "Slot", operation: int, number: int, data: byt
 def _check(slot: "Slot", sector: int, expected: bytes) -> None:
     """Raise ValueError unless `slot` has the host's image, whose last sector has its SHA-256."""
     if _hash(slot, sector) != expected:
-        raise ValueError("it has another image")
+        raise ValueError(requests.OTHER_IMAGE)
 
 
 def _hash(slot: "Slot", sector: int) -> bytes:

@@ -5,6 +5,7 @@ Each boot is compared with that of tests.rigs.virtual.ota, on which virtual boar
 
 import pytest
 
+from raftnow.firmware.flash import otadata
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.firmware import firmware_image
 from tests.rigs.chip import bootloader
@@ -37,6 +38,17 @@ class Flash:
 
     def erase(self, address):
         self.program(address, b"\xff" * 4096)
+
+    # The methods of the partition `otadata`
+
+    def readblocks(self, block, buffer, offset):
+        self.read(partitions.OTADATA.address + 4096 * block + offset, buffer)
+
+    def writeblocks(self, block, data, offset):
+        self.program(partitions.OTADATA.address + 4096 * block + offset, data)
+
+    def ioctl(self, operation, block):
+        self.erase(partitions.OTADATA.address + 4096 * block)
 
     def boot(self):
         """Return the slot that the real bootloader starts. The model must do the same."""
@@ -85,3 +97,27 @@ def test_old_slot_starts_if_the_new_one_is_damaged_but_the_record_stays_pending(
 
     assert flash.boot() == 0
     assert flash.ota.record(1) == (2, ota.PENDING)
+
+
+@pytest.mark.parametrize("chip", bootloader.CHIPS)
+def test_way_back_leads_to_the_old_slot_once_and_without_a_trial(chip):
+    flash = Flash(chip)
+    assert flash.boot() == 0
+    assert otadata.way_back(flash) is None
+
+    def update():
+        flash.ota.set_boot(1)
+        assert flash.boot() == 1
+        assert otadata.way_back(flash) is None
+        flash.ota.mark_valid()
+
+    update()
+    otadata.take_way_back(flash, otadata.way_back(flash))
+    assert (flash.boot(), flash.boot()) == (0, 0)
+    assert otadata.is_rolled_back(flash)
+    assert otadata.way_back(flash) is None
+
+    update()
+    otadata.end_way_back(flash)
+    assert flash.boot() == 1
+    assert otadata.way_back(flash) is None

@@ -57,7 +57,7 @@ _RELEASED_START_FILES = {
 # A script that runs on a board, and prints the fields of BoardIdentity as a JSON list, after its
 # length: native USB can drop output. The running application has a header of 24 bytes, segments
 # with a header of 8 bytes each, padding to 16 bytes that includes a checksum, and then its SHA-256
-# (esptool's manual, "Firmware Image Format"). For `otadata`, see firmware/board/slots.py.
+# (esptool's manual, "Firmware Image Format"). For `otadata`, see firmware/flash/otadata.py.
 _IDENTIFY = f"""
 import binascii, esp32, json, machine, network, os
 machine.WDT(timeout={_WATCHDOG_MS})

@@ -78,6 +78,12 @@ for _ in Partition.find(Partition.TYPE_DATA, label="otadata"):
         if n % 8 == 0:
             print(".")
 """
+_END_WAY_BACK = """
+from esp32 import Partition
+for otadata in Partition.find(Partition.TYPE_DATA, label="otadata"):
+    from raftnow.firmware.flash.otadata import end_way_back
+    end_way_back(otadata)
+"""
 _ERASE_RTC_MEMORY = """
 import machine
 machine.RTC().memory(b"")
@@ -165,6 +171,14 @@ def _intact_blocks(output: str) -> Iterator[tuple[int, bytes]]:
 def finds_node_config(board: Repl) -> bool:
     """Return whether the flash has a node's config, with its secret, even as a deleted file."""
     return "found" in board.run(_FIND_NODE_CONFIG)
+
+
+def end_way_back(board: Repl) -> None:
+    """Keep the board, which has this raftnow's firmware, from returning to an earlier one.
+
+    That one may refuse the files, the config or the journal that the board is about to get.
+    """
+    board.run(_END_WAY_BACK)
 
 
 def forget(board: Repl) -> None:

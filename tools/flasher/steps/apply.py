@@ -28,7 +28,7 @@ from raftnow.firmware.config.collector import STATION
 from raftnow.tools import build
 from raftnow.tools.admin.removal import remove_member
 from raftnow.tools.flasher import BoardError, installation
-from raftnow.tools.flasher.hardware import provision
+from raftnow.tools.flasher.hardware import provision, wiping
 from raftnow.tools.flasher.hardware.serial import START_S, NotRunning
 from raftnow.tools.flasher.interfaces import Repl
 from raftnow.tools.flasher.planner import membership
@@ -115,6 +115,8 @@ def _provision(
 
         if Loss.START_FILES in row.losses or Loss.SOURCE in row.losses:
             writer.save_files(session, board, board.own_scripts)
+        if not identity.is_own_build:
+            wiping.end_way_back(repl)
         if row.erasure == Erasure.STATE:
             writer.forget(session, board, repl)
         if row.action == Action.FLASH:
