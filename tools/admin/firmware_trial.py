@@ -1,7 +1,7 @@
 """The host's side of a trial of new firmware: start it, judge it, and confirm or end it."""
 
 import contextlib
-from collections.abc import Collection
+from collections.abc import Callable
 
 from raftnow.client.connection.link import LinkError
 from raftnow.client.errors import BoardError
@@ -15,11 +15,12 @@ from raftnow.client.status.query import Answer, Query
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.printing import printable
 from raftnow.firmware.node.admin import ADMIN_RESTART
-from raftnow.firmware.node.update_requests import HASH_IDLE, TRIAL_MS
+from raftnow.firmware.node.update_requests import TRIAL_MS
 from raftnow.raft.wire.message import LINEARIZABLE, STALE
 
 WELL_S = 10  # A node must work for this long on its new firmware.
 _PATIENCE_S = 60  # A node that answers, but does not work by then, is restarted.
+_HARM_S = 100  # The rest of the cluster gets longer, because a gateway may have to find the router.
 RETURN_S = TRIAL_MS / 1000 + 40  # By then, a node has given up its trial, and has rejoined.
 _READ_S = 3
 _PAUSE_S = 0.5
@@ -30,7 +31,7 @@ class TrialFailed(BoardError):
 
 
 class Trial:
-    """A trial of `content` on the node of `slots`, whose old firmware is in `old_slot`.
+    """A trial of `content` on the node of `slots`.
 
     Create it before the transfer, which may disturb the app that the new firmware must match.
 
@@ -38,12 +39,13 @@ class Trial:
         Silent: The node does not answer.
     """
 
-    def __init__(self, slots: RemoteSlots, content: Content, old_slot: int) -> None:
+    def __init__(self, slots: RemoteSlots, content: Content) -> None:
         self._slots = slots
         self._link = slots.link
         self._content = content
-        self._old_slot = old_slot
+        self._old_slot: int | None = None
         self._old_boot, self._old_app = self._read_app()
+        self._restarts: int | None = None  # the node's count of crashes and power cuts
 
     def _read_app(self) -> tuple[Boot, AppStatus]:
         for _ in range(SILENT_S // _READ_S):
@@ -55,17 +57,19 @@ class Trial:
     def begin(self) -> None:
         """Let the node restart from its idle slot. Raises Refused or Silent if it does not."""
         self._old_boot, app = self._read_app()
+        self._old_slot = self._slots.running_number()
         is_same_app = app.running_app == self._old_app.running_app
         if not is_same_app or app.since_s > self._old_app.since_s:
             self._old_app = app
         with contextlib.suppress(LinkError):  # It may have restarted, and only its answer is lost.
             self._slots.start(self._content, self._old_boot)
 
-    def confirm_if_well(self, earlier: Collection[Trial] = ()) -> None:
+    def confirm_if_well(self, harm: Callable[[], str] = lambda: "") -> None:
         """Confirm the new firmware once the node has worked for WELL_S.
 
-        The apps of the `earlier` trials must still work too. One of them may have taken over a
-        lock from this node, and so be the first to run the code inside it.
+        Args:
+            harm: Returns how the rest of the cluster is worse off than before the update, or "".
+                That may pass.
 
         Raises:
             TrialFailed: It has not. The node is back on its old firmware, or the message says so.
@@ -80,12 +84,14 @@ class Trial:
             boot, report = self._report_after_restart()
             if report and report.slot == self._old_slot:
                 why = why if report.is_rolled_back else "it did not start the new one"
-                raise TrialFailed(f"{label} runs its old firmware again, because {why}")
+                advice = self._see_logs(may_be_power=not is_ended)
+                raise TrialFailed(f"{label} runs its old firmware again, because {why}. {advice}")
             if boot is None:
                 well_since_s = None
             elif not is_ended:
                 app = self._read(queries.APP_STATUS, LINEARIZABLE).values
                 longest_run_s = max(longest_run_s, app.since_s if app else 0)
+                elsewhere = ""
                 if problem := self._problem_with(app):
                     well_since_s = None
                 elif well_since_s is None:
@@ -93,11 +99,11 @@ class Trial:
                 elif now_s - well_since_s >= WELL_S:
                     if longest_run_s < self._needed_run_s():
                         problem = "its app did not keep running"
-                    problem = problem or _later_failure(earlier) or self._confirm()
-                    if not problem:
+                    elif not (elsewhere := harm()) and not (problem := self._confirm()):
                         return
-                why = problem or "it restarted during its trial"
-                if problem and now_s - began_s > _PATIENCE_S:
+                why = problem or elsewhere or "it restarted during its trial"
+                patience_s = _PATIENCE_S if problem else _HARM_S
+                if (problem or elsewhere) and now_s - began_s > patience_s:
                     link.client.admin_request(
                         self._slots.node, ADMIN_RESTART, boot.epoch, link.now_ms()
                     )
@@ -107,8 +113,16 @@ class Trial:
             why = "this computer has lost its link"
         raise TrialFailed(
             f"{label} was not confirmed, because {why}. It should be back on its old firmware: if"
-            f" {command_line('status')} does not show that, switch it off and on"
+            f" {command_line('status')} does not show that, switch it off and on."
+            f" {self._see_logs(may_be_power=False)}"
         )
+
+    def _see_logs(self, may_be_power: bool) -> str:
+        node = self._slots.node
+        advice = f"See {command_line('logs', self._link.client.names.get(node) or node)}"
+        if may_be_power:  # That leaves nothing in the log.
+            advice += ": if it shows no cause, check the node's power, and run this again"
+        return advice
 
     def await_return(self) -> tuple[bool, FirmwareReport | None]:
         """Confirm nothing, and wait until the node runs its old slot.
@@ -150,11 +164,21 @@ class Trial:
         return place_and_type[1:] != ["OSError"] or app.since_s < WELL_S
 
     def later_failure(self) -> str:
-        """After the confirmation, return how the node's app fails now, or ""."""
+        """After the confirmation, return how the node or its app has failed, or "".
+
+        It may have been the first to lead on the new firmware, or to run the code inside a lock.
+        """
+        label = self._slots.label
+        restarts = self._read(queries.RESTARTS, STALE).values
+        if restarts is None:
+            return ""
+        if self._restarts is not None and restarts > self._restarts:
+            return f"{label} has crashed or lost power on the new firmware"
+        self._restarts = restarts  # A node that stays up sets its count to 0.
         app = self._read(queries.APP_STATUS, STALE).values
         if app is None or not self._has_new_failure(app):
             return ""
-        return f"the app of {self._slots.label} fails on the new one ({printable(app.app_error)})"
+        return f"the app of {label} fails on the new firmware ({printable(app.app_error)})"
 
     def _needed_run_s(self) -> int:
         """Return for how long the app must run at a stretch. It may be one that ends or sleeps."""
@@ -164,9 +188,11 @@ class Trial:
     def _confirm(self) -> str:
         """Confirm the firmware if it could receive the next one. Otherwise return why not."""
         slots, content = self._slots, self._content
+        self._restarts = self._read(queries.RESTARTS, STALE).values
         try:
-            # Nothing can be written now, because the idle slot is the way back.
-            slots.hashes(HASH_IDLE, [0])
+            # Without data, this is a copy of the node's old firmware, which has just written it.
+            if content.data and not slots.can_write():
+                return "it could not take another update (it writes its flash wrongly)"
             slots.app_piece(0)
             slots.confirm(content)
         except (Refused, LinkError) as error:
@@ -187,7 +213,3 @@ class Trial:
             self._link.wait(_PAUSE_S)
         except LinkError:
             self._link.transport.wait_readable(_PAUSE_S)
-
-
-def _later_failure(trials: Collection[Trial]) -> str:
-    return next(filter(None, (trial.later_failure() for trial in trials)), "")

@@ -169,7 +169,7 @@ class _Test:
 
     def _begin_trial(self, copy: Content) -> Trial:
         self._make_way()
-        trial = Trial(self._slots, copy, self._old.slot)
+        trial = Trial(self._slots, copy)
         trial.begin()
         return trial
 

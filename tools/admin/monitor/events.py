@@ -17,7 +17,7 @@ from raftnow.client.text.store_text import value_text
 from raftnow.raft.wire.message import STALE
 from raftnow.tools.admin.history.database import Fact, Writer
 from raftnow.tools.admin.monitor import problems
-from raftnow.tools.admin.monitor.observations import Notice, Observation
+from raftnow.tools.admin.monitor.observations import NODE, Notice, Observation
 from raftnow.tools.admin.status.report import Report
 
 # A node is gone once others have been heard without it for this long, and the leader does not hear
@@ -50,10 +50,13 @@ def firmware(report: Report) -> Iterator[Observation]:
         if node.firmware and not node.firmware.is_on_trial:
             state = node.firmware.digest
             text = f"{node.label} runs the firmware {state}"
+            notice = Notice("", f"new firmware runs on {NODE}", node=node.label, group="firmware")
             if node.firmware.is_rolled_back:
                 state += " again"
                 text += " again: its update was rolled back"
-            yield Observation(f"firmware/{node.id}", state, "node", text)
+                told = f"the new firmware failed on {NODE}, and was rolled back"
+                notice = notice._replace(state="rolled back", text=told)
+            yield Observation(f"firmware/{node.id}", state, "node", text, notice)
 
 
 class EventFinder:

@@ -72,6 +72,7 @@ class _GeneralFindings(TypedDict):
     flashed: list[int]
     unflashed: list[str]  # the labels of the boards that the file lists as not ready
     other_firmware: list[str]  # the labels of those that are not known to run this firmware
+    gone_back: NotRequired[list[int]]  # the nodes that have given this firmware up, once confirmed
     has_gateway_without_entry: NotRequired[bool]
     host_link: str | None
     crashes: NotRequired[list[Problem]]  # what the boards on USB have printed meanwhile
@@ -246,6 +247,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         found: Findings = {
             **general,
             "other_firmware": _other_firmware(cluster, firmware),
+            "gone_back": _gone_back(cluster, firmware),
             "time": time,
             **of_leader,
             "surely_removed": sorted(surely_removed - have_asked_to_join),
@@ -340,6 +342,16 @@ def _other_firmware(
         board.label
         for board in cluster.boards
         if board.is_ready and reported.get(board.id, board.firmware) not in current
+    ]
+
+
+def _gone_back(cluster: ClusterConfig, reports: Mapping[int, FirmwareReport | None]) -> list[int]:
+    """A node reports any rollback alike. But the file has only firmware that was confirmed."""
+    return [
+        board.id
+        for board in cluster.boards
+        if (report := reports.get(board.id)) and report.is_rolled_back
+        if board.firmware == build.firmware_digest() != report.digest
     ]
 
 

@@ -94,7 +94,12 @@ def _firmware_lines(status: Report) -> Iterator[str]:
         yield f"new firmware is on trial on {labels}"
     if labels := having(lambda report: report.is_rolled_back):
         yield f"the last update by radio was rolled back on {labels}"
-    if others := status["other_firmware"]:
+    if gone_back := status.get("gone_back"):
+        yield (
+            f"this raftnow's firmware kept failing on {node_names(gone_back, 0, _names(nodes))}"
+            f" after its trial. Do not send it again: see {command_line('logs')}, and report it"
+        )
+    elif others := status["other_firmware"]:
         remedy = f"plug them in and run {command_line('update --all')}"
         if having(lambda report: report.slots > 1 and report.digest != build.firmware_digest()):
             remedy = f"run {command_line('update --radio')}, or {remedy}"

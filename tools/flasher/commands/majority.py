@@ -21,12 +21,16 @@ def make_way(
     voters: list[int],
     updated: Collection[int],
     on_progress: Callable[[str], object],
+    check: Callable[[], object] = lambda: None,
 ) -> None:
     """Let the cluster do without `node`, which is None if its id is unknown.
+
+    `check` is called first, and after each failed transfer of the leadership. It may raise.
 
     Raises:
         BoardError: A voter is unreachable.
     """
+    check()
     distant = require_all_voters(link, voters)
     await_trials(link, [each for each in voters if each not in (node, *distant)], on_progress)
     leader = link.wait_leader(LEADER_S)
@@ -43,7 +47,7 @@ def make_way(
     successors = [each for each in successors if each not in distant]
     # A leader that has been updated already does not restart again, so it may stay.
     if successors and leader not in updated:
-        _transfer_leadership(link, leader, successors, on_progress)
+        _transfer_leadership(link, leader, successors, on_progress, check)
 
 
 def await_trials(link: Link, nodes: Collection[int], on_progress: Callable[[str], object]) -> None:
@@ -67,7 +71,11 @@ def await_trials(link: Link, nodes: Collection[int], on_progress: Callable[[str]
 
 
 def _transfer_leadership(
-    link: Link, leader: int, successors: list[int], on_progress: Callable[[str], object]
+    link: Link,
+    leader: int,
+    successors: list[int],
+    on_progress: Callable[[str], object],
+    check: Callable[[], object],
 ) -> None:
     """Transfer leadership to the first of `successors` that can lead.
 
@@ -81,6 +89,7 @@ def _transfer_leadership(
             return admin.transfer(link, node, LEADER_S)
         except LinkError as error:
             on_progress(str(error))
+        check()
     on_progress("no other node takes over, so writes pause while the leader restarts")
 
 

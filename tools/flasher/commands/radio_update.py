@@ -1,6 +1,7 @@
 """`raftnow update --radio`: new firmware for one node after the other, and for the leader last.
 
-All nodes are examined, and all images are built, before anything is sent.
+All nodes are examined, and all images are built, before anything is sent. The command stops as soon
+as the cluster is worse off than before it.
 """
 
 import contextlib
@@ -22,23 +23,27 @@ from raftnow.client.operations.slots import Content, Refused, RemoteSlots, Silen
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.requests import ReadRequest
 from raftnow.client.status.firmware import FirmwareReport
+from raftnow.client.status.home_assistant import GATEWAY_STATUS
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.node_names import node_names
 from raftnow.client.text.printing import printable
 from raftnow.firmware import versions
+from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE
+from raftnow.firmware.node.update_requests import SPARE_SECTOR
 from raftnow.raft.wire.message import STALE, VOTER
 from raftnow.tools import build
 from raftnow.tools.admin import saved_time
-from raftnow.tools.admin.firmware_trial import Trial, TrialFailed
+from raftnow.tools.admin.firmware_trial import Trial
 from raftnow.tools.flasher import BoardError, installation
 from raftnow.tools.flasher.commands.majority import LEADER_S, await_trials, make_way
 from raftnow.tools.flasher.planner.facts import Options
 from raftnow.tools.flasher.session import Session
 from raftnow.tools.flasher.steps.prepare import Preparer
-from raftnow.tools.image import images, partitions
+from raftnow.tools.image import ImageError, images, partitions
 
 _BY_USB = "update it by USB"
 _WAKING_MINUTES = 60
+_STEADY_S = 3  # A gateway that fails just after it has connected is never active for this long.
 
 
 class _Unfit(Exception):
@@ -49,7 +54,6 @@ class _Job(NamedTuple):
     """A node that is to run `content`."""
 
     slots: RemoteSlots
-    report: FirmwareReport
     content: Content
 
 
@@ -94,6 +98,8 @@ class _RadioUpdate:
         self._preparer = preparer
         self._apps: set[bytes] = set()  # the files of the flashed apps that were read so far
         self._updated: dict[int, Trial] = {}
+        self._had_gateway = False  # whether the gateway worked before this run
+        self._has_gateway = False  # the leader's last word on that
         self._left_out: list[int] = []
         self._awaited: set[int] = set()  # the nodes that may sleep, if the user has named them
 
@@ -107,29 +113,31 @@ class _RadioUpdate:
             self._mention_collector()
         if waiting:
             self._session.saved_time = saved_time.take(link, self._cluster, self._session.say)
+            self._had_gateway = bool(self._cluster.gateway) and self._check_gateway()
         # A node that may sleep comes first, while it is still awake.
         waiting.sort(key=lambda job: job.slots.node not in self._cluster.non_voters)
-        while waiting:
-            leader = link.wait_leader(LEADER_S)
-            job = next((job for job in waiting if job.slots.node != leader), waiting[0])
-            waiting.remove(job)
-            try:
+        with self._telling_how_to_undo():
+            while waiting:
+                leader = link.wait_leader(LEADER_S)
+                job = next((job for job in waiting if job.slots.node != leader), waiting[0])
+                waiting.remove(job)
                 with self._leaving_out_on_failure(job.slots.node):
                     self._update(job)
-            except TrialFailed as error:
-                raise BoardError(self._describe_stop(error, job.slots.node)) from None
         if self._left_out:
             raise BoardError(f"not updated: {node_names(self._left_out, 0, link.client.names)}")
 
-    def _describe_stop(self, error: TrialFailed, node: int) -> str:
-        names = self._link.client.names
-        text = f"{error}. See {command_line('logs', names.get(node) or node)}"
-        if not self._updated:
-            return text
-        return (
-            f"{text}. The new firmware stays on {node_names(self._updated, 0, names)}: to undo"
-            " that, run this with the earlier raftnow"
-        )
+    @contextlib.contextmanager
+    def _telling_how_to_undo(self) -> Iterator[None]:
+        try:
+            yield
+        except (BoardError, LinkError) as error:
+            if not self._updated:
+                raise
+            updated = node_names(self._updated, 0, self._link.client.names)
+            raise BoardError(
+                f"{error}. This run has updated {updated}: to undo that, run it with the earlier"
+                " raftnow"
+            ) from None
 
     def _await_waking(self, node: int) -> None:
         slots = RemoteSlots(self._link, node)
@@ -152,7 +160,8 @@ class _RadioUpdate:
         except _Unfit as unfit:
             why = str(unfit)
         except Refused as refusal:
-            why = f"refuses, because {refusal.reason}: {_BY_USB}"
+            remedy = "another update is under way, so run this again in 2 minutes"
+            why = f"refuses, because {refusal.reason}: {remedy if refusal.is_busy else _BY_USB}"
         except Silent:
             why = self._why_silent(node)
         self._say(node, why)
@@ -238,7 +247,7 @@ class _RadioUpdate:
         slots = RemoteSlots(self._link, node)
         content = self._content_for(slots, report, entry)
         if not slots.runs(content):
-            return _Job(slots, report, content)
+            return _Job(slots, content)
         self._record(node)
         self._say(node, "is up to date")
         return None
@@ -251,29 +260,35 @@ class _RadioUpdate:
         if app:
             self._apps.add(app)
         files = {installation.APP: app} if app else {}
-        image = self._preparer.image(images.BY_NUMBER[report.chip], files, entry, self._cluster)
+        try:
+            image = self._preparer.image(images.BY_NUMBER[report.chip], files, entry, self._cluster)
+        except (BoardError, ImageError) as error:
+            raise _Unfit(f"gets no image, because {error}") from None
         if report.machine.encode() not in image.data and not self._preparer.image_file(entry):
             raise _Unfit(
                 f"has another MicroPython ({printable(report.machine)}): pass its image with"
                 f" --image, or {_BY_USB}"
             )
         _, application = image.application
-        return Content.of(application)
+        content = Content.of(application)
+        if content.last >= SPARE_SECTOR:
+            raise _Unfit(f"was flashed with an app that fills its slot: {_BY_USB}")
+        return content
 
     # The update of one node
 
     def _update(self, job: _Job) -> None:
-        slots, report, content = job
+        slots, content = job
         node = slots.node
         self._await_waking(node)
         self._make_way(node)  # A leader's erases could cause elections.
-        trial = Trial(slots, content, report.slot)
+        trial = Trial(slots, content)
         self._send(job)
         self._make_way(node)
         try:
             trial.begin()
             self._say(node, "on trial")
-            trial.confirm_if_well(self._updated.values())
+            trial.confirm_if_well(self._harm)
         except KeyboardInterrupt:
             self._say(node, "returns to its old firmware within 2 minutes")
             raise
@@ -283,7 +298,28 @@ class _RadioUpdate:
 
     def _make_way(self, node: int) -> None:
         voters = [each for each, role in current_members(self._link).items() if role == VOTER]
-        make_way(self._link, node, voters, self._updated, self._say_of_cluster)
+        make_way(self._link, node, voters, self._updated, self._say_of_cluster, self._stop_if_hurt)
+
+    def _stop_if_hurt(self) -> None:
+        if failure := self._later_failure():
+            raise BoardError(f"{failure}, so the update stops. See {command_line('logs')}")
+
+    def _later_failure(self) -> str:
+        return next(filter(None, (trial.later_failure() for trial in self._updated.values())), "")
+
+    def _harm(self) -> str:
+        """Return how the cluster is worse off than before this run, or ""."""
+        if self._had_gateway and not self._check_gateway():
+            return "the gateway to Home Assistant has stopped working"
+        return self._later_failure()
+
+    def _check_gateway(self) -> bool:
+        """Return whether the gateway works. If the leader is silent, repeat its last answer."""
+        with contextlib.suppress(LinkError):
+            leader = self._link.wait_leader(MEMBERS_S)
+            if report := self._link.query(leader, GATEWAY_STATUS, MEMBERS_S):
+                self._has_gateway = report.kind == ACTIVE and report.number >= _STEADY_S
+        return self._has_gateway
 
     def _send(self, job: _Job) -> None:
         slots = job.slots
@@ -295,7 +331,10 @@ class _RadioUpdate:
 
         slots.on_progress = partial(self._session.reporter.progress, slots.label)
         try:
+            running = slots.running_number()
             slots.fill(job.content, describe)
+            if slots.running_number() != running:  # It has gone back, so the other slot is idle.
+                slots.fill(job.content, describe)
         finally:
             slots.on_progress(1, 1)
 
