@@ -1,102 +1,24 @@
 """`raftnow update --radio`, and the commands on USB, on virtual boards with two slots."""
 
-import functools
 import time
 
 import pytest
 
 from raftnow.client.connection.link import Link
 from raftnow.client.operations.slots import Content, Refused, RemoteSlots
-from raftnow.client.protocol import queries
 from raftnow.firmware import versions
-from raftnow.tools import build
 from raftnow.tools.admin import status
 from raftnow.tools.admin.firmware_trial import Trial
 from raftnow.tools.admin.monitor import events
-from raftnow.tools.image import partitions
-from tests.support.harness.waiting import WAIT_S, wait_until
+from raftnow.tools.flasher.commands import radio_update
+from raftnow.tools.image import images, partitions
+from tests.support.harness.waiting import wait_until
 from tests.tools.flasher import fake_host
-from tests.tools.flasher.usb_boards import UsbBoard
+from tests.tools.flasher.radio_cluster import APP, DIGEST, FAULTS, OLD, Cluster, digest_of
+from tests.tools.flasher.usb_boards import JtagC3, UsbBoard
 from tests.tools.selftest.owner import PIN, owner_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
-
-DIGEST = build.firmware_digest()
-OLD = 1
-# {release: (a module of the board, a piece of its source, what replaces that)}
-FAULTS = {
-    "import": ("supervisor", b"import gc\n", b"import gc; 1 // 0\n"),
-    "hang": ("supervisor", b"import gc\n", b"import gc, time\nwhile 1: time.sleep(1)\n"),
-    "raise": ("start", b"    driver.start()", b"    1 // 0"),
-    "config": ("start", b"        config = load()", b"        raise ConfigError('new')"),
-    "sleep": ("start", b"    driver.start()", b"    __import__('machine').deepsleep(500)"),
-    "deaf": ("espnow", b"        if length:", b"        length = 0\n        if length:"),
-    "app": ("board_runner", b"    def open(", b"    def open(self, run): 1 // 0\n    def unused("),
-    "receiver": ("slots", b'open("/" + ', b'open(1 // 0, "/" + '),
-}
-APP = f"""
-import asyncio, machine
-PASSWORD = "open sesame"
-async def main(cluster):
-    machine.Pin({PIN}, machine.Pin.OUT, value=1)
-    while True:
-        await asyncio.sleep(1)
-"""
-
-
-def digest_of(release):
-    return DIGEST if release == OLD else f"{release:_<8}"
-
-
-@functools.cache
-def firmware(release):
-    modules = build.modules()
-    if release in FAULTS:
-        name, old, new = FAULTS[release]
-        path = f"raftnow/firmware/board/{name}.py"
-        source = build.inlined_sources()["/" + path]
-        assert old in source
-        modules[path] = build.compiled(path, source.replace(old, new, 1))
-    digest = digest_of(release).encode()
-    return {path: data.replace(DIGEST.encode(), digest) for path, data in modules.items()}
-
-
-class Cluster:
-    """Three nodes with flashes of these `megabytes`, which run APP."""
-
-    def __init__(self, owner, monkeypatch, megabytes):
-        self.owner = owner
-        self.boards = owner.usb_host.boards
-        self.release = OLD
-        monkeypatch.setattr(fake_host, "firmware", firmware)
-        monkeypatch.setattr(build, "firmware_digest", lambda: digest_of(self.release))
-        for size in megabytes:
-            owner.usb_host.add(UsbBoard, megabytes=size)
-        (owner.folder / "app.py").write_text(APP)
-        self.run("flash", "--all", "--yes", "--app", owner.folder / "app.py")
-        self.run("set", "motto", "carry on")
-
-    def run(self, *words, **options):
-        return self.owner.run(*words, version=self.release, **options)
-
-    def update(self, release, *nodes, code=0):
-        self.release = release
-        return self.run("update", "--radio", *nodes, code=code)
-
-    def reports(self):
-        with Link.to(self.owner.cluster) as link:
-            link.wait_leader(WAIT_S)
-            return [link.query(node, queries.FIRMWARE, WAIT_S) for node in (1, 2, 3)]
-
-    def firmwares(self):
-        """Return (digest, slot) of each node."""
-        return [(report.digest, report.slot) for report in self.reports()]
-
-    def is_awake(self, node):
-        return self.owner.usb_host.usb[f"board{node}"].virtual.process is not None
-
-    def flash_of(self, node):
-        return self.boards.image(f"board{node}").read_bytes()
 
 
 @pytest.fixture
@@ -128,7 +50,9 @@ def test_nodes_with_two_slots_are_updated_twice_and_keep_everything(cluster):
 @pytest.mark.parametrize(
     "fault",
     [
-        fault if fault in ("hang", "app") else pytest.param(fault, marks=pytest.mark.nightly)
+        fault
+        if fault in ("hang", "app", "writer")
+        else pytest.param(fault, marks=pytest.mark.nightly)
         for fault in FAULTS
     ],
 )
@@ -140,6 +64,7 @@ def test_faulty_firmware_returns_by_itself_and_stops_the_update(cluster, fault):
     assert "node 1 runs its old firmware again" in output
     assert "node 2: sending" not in output
     assert cluster.firmwares() == [(DIGEST, 0)] * 3
+    assert "Do not send" not in cluster.run("status", code=None)
     wait_until(lambda: cluster.boards.level("board1", PIN))
     cluster.release = OLD
     assert "rolled back on node 1" in cluster.run("status", code=None)
@@ -200,14 +125,14 @@ async def main(cluster):
 @pytest.mark.nightly
 def test_node_is_not_confirmed_if_its_job_fails_on_the_node_that_took_it_over(cluster, monkeypatch):
     no_add = b"    __import__('raftnow').Cluster.add = None\n    def open("
-    monkeypatch.setitem(FAULTS, "no_add", ("board_runner", b"    def open(", no_add))
+    monkeypatch.setitem(FAULTS, "no_add", ("firmware/board/board_runner", b"    def open(", no_add))
     push(cluster, ON_THE_LEADER)
     cluster.run("transfer-leader", 3)
 
     output = cluster.update("no_add", 1, 3, code=1)
 
     assert "node 3 runs its old firmware again, because the app of node 1 fails" in output
-    assert "The new firmware stays on node 1" in output
+    assert "This run has updated node 1: to undo that" in output
 
 
 SLEEPER = """
@@ -285,6 +210,55 @@ def test_slot_that_runs_only_because_the_other_is_damaged_is_not_confirmed(clust
     assert "confirmed" in cluster.update(2, 1)
 
 
+@pytest.mark.nightly
+def test_second_host_is_told_to_try_again(cluster, monkeypatch):
+    fill = RemoteSlots.fill
+
+    def fill_too_late(slots, content, on_plan):
+        fill(slots, content, on_plan)
+        Trial(slots, content).begin()  # as the first host does
+        time.sleep(10)
+        fill(slots, Content.of(b"another"), on_plan)
+
+    monkeypatch.setattr(RemoteSlots, "fill", fill_too_late)
+
+    output = cluster.update(2, 1, code=1)
+
+    assert "trying new firmware: another update is under way, so run this again" in output
+
+
+@pytest.mark.nightly
+def test_trial_that_a_power_cut_ends_points_to_the_power(cluster, monkeypatch):
+    begin = Trial.begin
+
+    def begin_and_cut(trial):
+        begin(trial)
+        time.sleep(5)
+        cluster.power_cycle(3)
+
+    monkeypatch.setattr(Trial, "begin", begin_and_cut)
+
+    assert "check the node's power, and run this again" in cluster.update(2, 3, code=1)
+
+
+def test_node_without_a_fitting_image_is_named_and_the_others_are_updated(tmp_path, monkeypatch):
+    image = tmp_path / "esp32.bin"
+    image.write_bytes(fake_host.small_image(images.KINDS["ESP32"]))
+    with owner_in(tmp_path) as owner:
+        for kind in JtagC3, UsbBoard:
+            owner.usb_host.add(kind, megabytes=8)
+        owner.run("flash", "--all", "--yes")
+        with monkeypatch.context() as patch:
+            patch.setattr(radio_update, "SPARE_SECTOR", 3)
+            too_large = owner.run("update", "--radio", code=1, version=2)
+
+        output = owner.run("update", "--radio", "--image", image, code=1, version=2)
+
+    assert too_large.count("fills its slot: update it by USB") == 2
+    assert "node 1: gets no image, because" in output
+    assert "node 2: confirmed" in output
+
+
 def test_nothing_is_sent_to_a_node_with_another_version_or_without_all_voters(cluster):
     reasons = {"START_FILES": "boot.py", "CONFIG": "config", "STORED_FORMATS": "another format"}
     for version, reason in reasons.items():
@@ -359,7 +333,7 @@ def test_selftest_tries_a_rollback_and_an_update_on_one_follower(cluster):
 
 @pytest.mark.nightly
 def test_selftest_fails_if_a_trial_does_not_end_by_itself(cluster, monkeypatch):
-    fault = "slots", b'supervisor.restart("nobody', b'print("nobody'
+    fault = "firmware/board/slots", b'supervisor.restart("nobody', b'print("nobody'
     monkeypatch.setitem(FAULTS, "endless", fault)
     cluster.update("endless")
 

@@ -8,6 +8,7 @@ firmware.py          the boards' two slots, and the releases that go into them b
 host.py              connects the real commands to the simulated boards, by radio and by USB
 usb.py               the boards, behind the interface of the commands on USB
 actions.py           the operator's actions
+releases.py          updates by radio, and the recovery from a faulty release
 invariants.py        what must hold throughout
 ending.py            what must hold in the end
 healthy.py           what must work if `raftnow status` says "healthy"

@@ -9,12 +9,13 @@ from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.config.values import CHANNELS
-from raftnow.firmware.frame_types import new_codec
+from raftnow.firmware.frame_types import POLL, new_codec
+from raftnow.firmware.node.admin import FIRMWARE
 from raftnow.firmware.node.update_requests import ON_TRIAL
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.wire.framing import FRAME_MAX, Codec
-from raftnow.raft.wire.message import Message
-from raftnow.tools.board_sim.app_node import AppNode
+from raftnow.raft.wire.message import LEADER, Message
+from raftnow.tools.board_sim.app_node import BOOT_MS, AppNode
 from raftnow.tools.sim.environment import reader_of
 from raftnow.tools.sim.faults.random_faults import AssumedFaults
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles, MemoryIdentity
@@ -119,6 +120,7 @@ class DeploymentNode(AppNode):
     read: Callable[[bytes], Message | None]
     is_halted = False
     has_crashed = False
+    is_in_safe_mode = False
 
     def install(self, board: Board, settings: dict) -> None:
         """Move this node to `board`, whose config is `settings`. This applies at the next boot."""
@@ -150,27 +152,46 @@ class DeploymentNode(AppNode):
         """Boot, and simulate the effect of a bad setting if the node has one.
 
         The setting UNHEARD mutes the radio, and the setting CRASHING crashes the firmware.
-        So does faulty firmware of the kind CRASHES.
+        So do most kinds of faulty firmware, sooner or later.
         """
         slots = self.board.slots
         slots.node = self
         slots.boot()
         self.open_slots = lambda: slots
         self.is_on_trial = slots.state == ON_TRIAL
-        fault = slots.running.fault
+        self.is_in_safe_mode = False
+        self._fault = fault = slots.running.fault
         super().boot()
+        if seconds := firmware.LATE.get(fault):
+            self.world.after(self.random.randrange(seconds * 10**6), self._crash, self.boots)
         self.radio.is_mute = lambda: getattr(self.config, UNHEARD.name) == UNHEARD.value
         if getattr(self.config, CRASHING.name) == CRASHING.value or fault == firmware.CRASHES:
             self.crash_soon()
 
     def crash_soon(self) -> None:
         """Let the firmware crash after the present step."""
-        self.has_crashed = True
-        self.world.after(0, self._crash)
+        self.world.after(0, self._crash, self.boots)
 
-    def _crash(self) -> None:
-        if self.alive:
+    def _crash(self, boots: int) -> None:
+        if self.alive and self.boots == boots:
+            self.has_crashed = True
             self.reset("by a crash", is_crash=True)
+
+    def crash_if_faulty(self) -> None:
+        """Crash if the last step has set off the fault of this node's firmware."""
+        if self._fault == firmware.AS_LEADER and self.raft.role == LEADER:
+            self.crash_soon()
+        if self._fault == firmware.AT_WRITE:
+            fuse = self.running.state_machine.get(firmware.FUSE)
+            if fuse == self.board.slots.running.number:
+                self.crash_soon()
+
+    def enter_safe_mode(self) -> None:
+        if self.board.slots.go_back():
+            self.power_on_after(1000 * BOOT_MS)
+        else:
+            self.is_in_safe_mode = True
+            super().enter_safe_mode()
 
     def restart(self, reason: str) -> None:
         """Restart at the firmware's request. Only `Deployment.restart_reasons` justify that."""
@@ -191,7 +212,11 @@ class DeploymentNode(AppNode):
         To save time, the world decodes each frame once for all nodes. That shared result is valid
         for this node only if the frame has this node's cluster hash and secret.
         """
-        if self.read(self.radio.original) is not None:
+        if (decoded := self.read(self.radio.original)) is not None:
+            is_request = (decoded.type, decoded.dst, decoded.part) == (POLL, self.id, FIRMWARE)
+            if is_request and decoded.data and self.board.slots.crashes_in(decoded.data[0]):
+                self.crash_soon()
+                return "crash"
             return super()._decode(frame, length, message)
         return Codec.decode(self.running.transport.codec, frame, length, message)
 
@@ -417,6 +442,9 @@ class Deployment(Observer[DeploymentNode]):
         """Decode a frame with any cluster hash and secret that a node has had."""
         messages = (read(frame) for read in reversed(self._readers.values()))
         return next(filter(None, messages), None)
+
+    def stepped(self, node: DeploymentNode) -> None:
+        node.crash_if_faulty()
 
     def printed(self, node: DeploymentNode, text: str) -> None:
         if text == apps.CRASH:

@@ -4,7 +4,8 @@
                        the previous ones before they are proven.
     needless restart   The firmware restarts a node only for its app, its settings, a repair or an
                        update. So a node that is merely alone keeps its app and the time of day.
-    way back           No faulty firmware is confirmed, and no damaged image starts (firmware.py).
+    way back           Faulty firmware fails its trial, or returns to the firmware before it, or can
+                       be replaced by radio (firmware.py, releases.py).
     one output         No two nodes have the output of one lock on at the same time.
     own files          An app starts with the files of its own version, and no others.
 

@@ -35,7 +35,7 @@ SHORT_TIMERS: dict[object, dict] = {
     runner: {"_STABLE_MS": 8000},
     settings_rollout: {"TRIAL_MS": 15_000, "TURN_MS": 30_000},
     update: {"TRIAL_MS": 20_000},
-    firmware_trial: {"WELL_S": 2, "_PATIENCE_S": 12, "RETURN_S": 35},
+    firmware_trial: {"WELL_S": 2, "_PATIENCE_S": 12, "_HARM_S": 17, "RETURN_S": 35},
     housekeeping: {"_DEAF_MS": 3000},
     gateway: {"_RETRY_MS": 15_000},
     gateway_appointer: {"_BROKER_MS": 15_000},
