@@ -2,6 +2,9 @@
 
 # The number of the app that the cluster runs.
 APP = "program"
+# 1 plus the number of the cluster's previous app, as of this node's last switch. It is negated if
+# that switch went back to the previous app.
+PREVIOUS_APP = "old program"
 # The last app that ran for a minute without failing.
 GOOD_APP = "good program"
 # The app of `raftnow selftest`, while it runs instead of the cluster's.

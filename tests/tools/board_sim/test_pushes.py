@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.firmware.flash import nvs
 from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.timing.model import Timing
@@ -71,6 +72,63 @@ def test_rollback_brings_back_the_file_that_the_old_app_has_written(is_automatic
         world.admin.push(pack({"app": new, "/log.csv": b"header,"}).bundle)
         assert world.run_until_true(lambda: files.get("log.csv") == b"header,new,", 5000)
         assert world.run_until_true(lambda: files.get("log.csv") == b"old,old,old,", 20_000)
+
+
+@pytest.mark.costly(fast_cases=1)
+@pytest.mark.parametrize("node", [2, 3], ids=["learner", "voter"])
+@pytest.mark.parametrize("moment", ["before", "during", "before the files are written"])
+def test_own_rollback_brings_back_the_old_apps_own_file_on_a_node_that_restarts(node, moment):
+    world = World(1, 3, kind=AppNode) if node == 3 else World(1, 1, kind=AppNode)
+    old = pack({"app": WRITES_LOG % (b"old,", b"pass")}).bundle
+    new = pack({"app": WRITES_LOG % (b"new,", b"pass"), "/log.csv": b"header,"}).bundle
+    world.run(2000)
+    if node not in world.nodes:
+        world.join(node)
+    for bundle in old, new:
+        world.run(5000)
+        world.admin.push(bundle)
+    world.run(5000)
+    numbers = world.nodes[node].identity.numbers
+    newer = numbers.get(nvs.APP)
+
+    if moment != "before the files are written":
+        world.crash(node)
+    if moment == "before":
+        world.restart(node)
+    world.run(5000)
+    world.admin.push(old)
+    if moment == "before the files are written":
+        assert world.run_until_true(lambda: numbers.get(nvs.APP) != newer, 5000)
+        world.crash(node)
+    if moment != "before":
+        world.run(5000)
+        world.restart(node)
+
+    files = world.nodes[node].files.contents
+    assert world.run_until_true(lambda: files.get("log.csv") == b"old,old,", 20_000)
+
+
+@pytest.mark.costly
+def test_push_of_an_older_app_is_no_rollback_on_a_learner_that_has_missed_an_app():
+    world = World(1, 1, kind=AppNode)
+    old = pack({"app": WRITES_LOG % (b"old,", b"pass")}).bundle
+    new = pack({"app": WRITES_LOG % (b"new,", b"pass"), "/log.csv": b"header,"}).bundle
+    missed = pack({"app": b"async def main(_): pass"}).bundle
+    world.run(2000)
+    world.join(2)
+    for bundle in old, new, missed, old:
+        world.run(5000)
+        if bundle is missed:
+            world.crash(2)
+        world.admin.push(bundle)
+
+    world.run(5000)
+    world.restart(2)
+    world.run(9000)
+
+    for node in world.nodes.values():
+        assert node.files.contents["log.csv"].startswith(b"header,new,")
+        assert node.files.contents["log.csv"].endswith(b"old,")
 
 
 def test_own_rollback_brings_back_the_file_on_a_learner_that_has_restarted():

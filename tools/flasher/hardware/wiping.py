@@ -121,7 +121,7 @@ KEPT = {
     "apps": Part(
         (APP, PUSHED, RESERVE),
         _ERASE_RTC_MEMORY + _ERASE_IDLE_SLOT,
-        (nvs.APP, nvs.GOOD_APP, nvs.TEST_APP, nvs.SWITCH_SLOT, "backoff"),
+        (nvs.APP, nvs.PREVIOUS_APP, nvs.GOOD_APP, nvs.TEST_APP, nvs.SWITCH_SLOT, "backoff"),
     ),
     "pushed settings": Part(
         (PUSHED,), integers=(nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL, nvs.TRIAL_BOOTS)
