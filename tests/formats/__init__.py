@@ -1,8 +1,8 @@
 """What earlier releases have stored still opens. docs/reference/formats.md lists the formats.
 
 The files in `samples/` are frozen: never edit or rewrite them. Commit 82fc050c has written
-them, except for those in `older/` and those whose name gives another commit. Their expected
-contents are literals, because a constant would change together with the format.
+them, except for those in `older/`, and those whose name, folder or test gives another commit. Their
+expected contents are literals, because a constant would change together with the format.
 """
 
 from pathlib import Path

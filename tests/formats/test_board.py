@@ -7,6 +7,7 @@ journal's last snapshot, and the keys `log/...` after it. Then the power was cut
 import gzip
 import importlib
 import json
+import shutil
 import struct
 import sys
 from types import SimpleNamespace
@@ -14,6 +15,7 @@ from unittest import mock
 
 import pytest
 
+from raftnow.client.operations.logs import CRASH, crash_log_lines
 from raftnow.client.text.store_text import contents, ephemeral_owners, expiring_keys, lock_holders
 from raftnow.firmware import config as board_config
 from raftnow.firmware.apps import app_files
@@ -33,6 +35,7 @@ from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 from raftnow.tools.sim.world import World
 from tests.formats import SAMPLES, board_files
 from tests.rigs.common.output import Output
+from tests.support.portable.app_folder import switch_to
 from tests.support.worlds import write
 
 BOARD = SAMPLES / "board"
@@ -147,15 +150,25 @@ def test_partition_table_has_each_partition_where_raftnow_expects_it():
     assert table == list(partitions.RAFTNOW)
 
 
-def test_table_with_two_slots_moves_only_the_file_system():
-    assert partitions.with_file_system(partitions.TWO_SLOTS) == [
+@pytest.mark.parametrize(
+    ("sample", "file_system_bytes"),
+    [
+        ("0a4e02a4/two-slots.bin", 0x340000),
+        ("board/partition-table_32_mb.bin", 0xB40000),  # written by commit 9d68a9f2
+    ],
+)
+def test_table_with_two_slots_moves_only_the_file_system(sample, file_system_bytes):
+    stored = (SAMPLES / sample).read_bytes()
+
+    assert stored in map(partitions.pack, partitions.TABLES), "flashing would erase such a board"
+    assert partitions.with_file_system(partitions.unpack(stored)) == [
         (1, 2, 0x9000, 0x6000, "nvs"),
         (1, 1, 0xF000, 0x1000, "phy_init"),
         (0, 0x10, 0x10000, 0x230000, "ota_0"),
         (1, 0x40, 0x240000, 0x40000, "raft"),
         (1, 0, 0x280000, 0x2000, "otadata"),
         (0, 0x11, 0x290000, 0x230000, "ota_1"),
-        (1, 0x81, 0x4C0000, 0x340000, "vfs"),
+        (1, 0x81, 0x4C0000, file_system_bytes, "vfs"),
     ]
 
 
@@ -297,5 +310,48 @@ def test_node_serves_its_crash_log(node, log, text):
     assert b"start 1, 90000 ms, after power on: " + text in reply
 
 
+def test_dated_crash_log_opens_with_the_date_of_each_entry():
+    text = (SAMPLES / "0a4e02a4/crash.log").read_text("utf-8")
+
+    lines = list(crash_log_lines(1, 0, text))
+
+    head = "start 1, %d ms, after power on: app.py (the flashed version): ValueError(%r,)"
+    assert [(line.text.removeprefix(CRASH), line.is_head, line.logged_s) for line in lines] == [
+        (head % (1071, "undated"), True, None),
+        ("Traceback (most recent call last):", False, None),
+        ('  File "app.py", line 2, in main', False, None),
+        ("ValueError: undated", False, None),
+        (head % (2121, "dated"), True, 1768728854),
+        ("Traceback (most recent call last):", False, None),
+        ('  File "app.py", line 2, in main', False, None),
+        ("ValueError: dated", False, None),
+    ]
+
+
+def test_record_of_copies_gives_an_app_its_files_back_after_a_rollback(tmp_path, monkeypatch):
+    """The first app has edited two of its three files, and written `log` and `config.old`.
+
+    The second app has then brought `config`, `log` and `page`.
+    """
+    first_app = 123078988
+    folder = shutil.copytree(SAMPLES / "0a4e02a4/copies", tmp_path / "board")
+    monkeypatch.chdir(folder)
+
+    lines = switch_to(first_app, is_rollback=True)
+
+    assert lines == ["config.old2 is config again", "log.old is log again"]
+    assert {path.name: path.read_bytes() for path in folder.iterdir() if path.is_file()} == {
+        "config": b"calibrated",
+        "config.old": b"own",
+        "log": b"rows",
+        "notes": b"mine",
+        "page": b"page 1",
+    }
+
+
 def test_names_in_nvs_that_the_sample_lacks():
-    assert (nvs.TEST_APP, nvs.DIVERGED) == ("test app", "diverged")
+    numbers = stored_identity().numbers
+    numbers.set("backoff", 8)
+
+    assert Crashes(numbers).take_app_reset() == 8
+    assert (nvs.TEST_APP, nvs.DIVERGED, nvs.SWITCH_SLOT) == ("test app", "diverged", "switch slot")

@@ -1,14 +1,21 @@
-"""The history file. Its sample was written by the Writer of commit 96fa5833."""
+"""The history file. Its first sample was written by the Writer of commit 96fa5833."""
 
+import gzip
 import shutil
 import sqlite3
 import sys
 from contextlib import closing
+from datetime import UTC
+from unittest.mock import Mock
 
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
-from raftnow.tools.admin.history import database, queries
+from raftnow.tools.admin.history import database, queries, retention
+from raftnow.tools.admin.monitor.keys import Keys
+from raftnow.tools.admin.monitor.messenger import Messenger
+from raftnow.tools.admin.monitor.observations import Notice, Observation
+from raftnow.tools.admin.monitor.outbox import Outbox
 from tests.formats import SAMPLES
 from tests.support.cli import output_of
 
@@ -18,6 +25,15 @@ START_MS = 1_767_225_600_000
 @pytest.fixture
 def path(tmp_path):
     return shutil.copyfile(SAMPLES / "history.sqlite.bin", tmp_path / "garden.db")
+
+
+@pytest.fixture
+def monitors_file(tmp_path):
+    """The file of a monitor whose service has failed. Then an alarm came, and pump_a died."""
+    path = tmp_path / "garden.db"
+    path.write_bytes(gzip.decompress((SAMPLES / "0a4e02a4/history.sqlite.gzip.bin").read_bytes()))
+    with closing(database.Writer(path)) as file:
+        yield file
 
 
 def test_history_opens(path):
@@ -47,6 +63,46 @@ def test_monitor_goes_on_where_the_history_ends(path):
     with closing(database.Writer(path)) as file:
         assert file.end_ms == 1_767_225_661_000
         assert file.facts == {"term/123456789": (2, 1_767_225_600_500)}
+
+
+def test_monitor_remembers_the_cluster_and_how_many_days_to_keep(monitors_file):
+    states = {subject: fact.state for subject, fact in monitors_file.facts.items()}
+    del states["messages"]
+
+    assert states == {
+        "keep_days": 900,
+        "cluster": 652374452,
+        "term/652374452": 2,
+        "boot/1": "652374452/1/7711798",
+        "boot/2": "652374452/1/7497304",
+        "boot/3": "652374452/1/1075988",
+        "crashes/3": "cbd9b705",
+        "app/3": "",
+        "lock/pump": 2,
+        "node/1": "gone",
+        "health": "degraded reachable spare_voter",
+    }
+    assert retention.days_to_keep(monitors_file, None, Mock(), Mock()) == 900
+
+
+def test_waiting_messages_are_sent_with_their_dates_and_only_news_follow(monitors_file):
+    service = Mock(characters_max=1000)
+    outbox = Outbox(service, "garden", UTC, say=Mock())
+    messenger = Messenger(outbox, Keys(["alert/*"], []), monitors_file)
+
+    messenger.see_values({"alert/tank": "dry ü"})
+    for node in 1, 2:
+        back = Notice("", f"node {node} is back")
+        messenger.see([Observation(f"node/{node}", "", notice=back)])
+    outbox.send_if_due()
+
+    (text,) = service.send.call_args.args
+    assert text.splitlines() == [
+        'garden (Tue 20 Jan 17:36): alert/tank = "dry ü"',
+        'garden (Tue 20 Jan 17:36): pump_a is unreachable. pump_b has the lock "pump"',
+        "garden: the monitor has started",
+        "garden: node 1 is back",
+    ]
 
 
 @pytest.mark.parametrize("command", ["monitor", "history"])

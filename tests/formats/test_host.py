@@ -67,6 +67,12 @@ def test_cluster_file_opens():
     assert [board.may_be_offline for board in cluster.boards] == [False, True, False]
 
 
+def test_cluster_file_has_the_firmware_of_each_board():
+    cluster = ClusterConfig.load(SAMPLES / "0a4e02a4/garden.toml")
+
+    assert [board.firmware for board in cluster.boards] == ["400c0704", "", ""]
+
+
 def test_cluster_file_has_its_gateway():
     gateway = dict(ClusterConfig.load(SAMPLES / "cluster.toml").gateway)
 
