@@ -12,14 +12,16 @@ import threading
 
 import pytest
 
-from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import PATH, ClusterConfig
 from raftnow.client.paths import ROOT
 from raftnow.collector.protocol import PORT
+from raftnow.tools import build
 from tests.rigs.blank import shell, tour
 from tests.rigs.blank.boards import BlankBoards
-from tests.rigs.blank.redirect import UDP_PORT_FILE
+from tests.rigs.blank.redirect import UDP_PORT_FILE, redirect
 from tests.rigs.simulated_time import clock
 from tests.rigs.virtual.cluster import VirtualCluster
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -213,6 +215,35 @@ def test_the_tour_flashes_the_boards_and_survives_a_failover_beside_a_demo(tmp_p
     assert "2 of 3 voters reachable" in output
     # The loss of a follower gives the same exit codes, but no election.
     assert int(re.findall(r"leads, term (\d+)", output)[-1]) > 1
+
+
+@pytest.mark.needs("images")
+def test_an_update_by_radio_runs_the_edited_firmware_and_a_faulty_one_returns(
+    tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    sources = build._sources(ROOT)
+    start = "/raftnow/firmware/board/start.py"
+    monkeypatch.setattr(build, "_sources", lambda root: dict(sources))
+    monkeypatch.setattr(build, "firmware_digest", build.firmware_digest.__wrapped__)
+
+    with BlankBoards(tmp_path, 1) as boards:
+        redirect(tmp_path, monkeypatch.setattr)
+        # A module that is imported now would keep the redirected path after this test.
+        monkeypatch.setattr("raftnow.client.config.cluster_config.PATH", PATH)
+        output_of("flash", "--yes", "--all")
+        output_of("set", "motto", "carry on")
+
+        sources[start] += b"print('edited')\n"
+        assert "node 1: confirmed" in output_of("update", "--radio")
+        assert "edited" in boards.log("board1").read_text(errors="replace")
+
+        good = build.firmware_digest()
+        sources[start] += b"1 // 0\n"
+        assert "confirmed" not in output_of("update", "--radio", code=1)
+
+        assert output_of("get", "motto") == "carry on\n"
+        assert f"firmware {good} on" in output_of("status")
 
 
 class Throttle:
