@@ -76,7 +76,9 @@ def test_micropython_reads_an_emoji_in_the_config_unchanged():
     assert subprocess.check_output(micropython("-c", code)).strip() == "Café 🏠".encode()
 
 
-@pytest.mark.parametrize("config", [{"revision": "1"}, {"revision": None}, {"id": [1]}])
+@pytest.mark.parametrize(
+    "config", [{"revision": "1"}, {"revision": None}, {"id": [1]}, {"token_base": "1"}]
+)
 def test_config_with_a_wrong_type_counts_as_lost(config):
     assert config_of(FakeBoard({CONFIG: json.dumps(config).encode()})) == {}
 

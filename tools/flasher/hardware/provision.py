@@ -168,7 +168,7 @@ def _read_json_object(board: Repl, path: str) -> dict[str, Any]:
     except ValueError:
         return {}
     is_valid = isinstance(values, dict) and all(
-        isinstance(values.get(name, 0), int) for name in ("id", "revision")
+        isinstance(values.get(name, 0), int) for name in ("id", "revision", "token_base")
     )
     return values if is_valid else {}
 
