@@ -309,7 +309,7 @@ def test_firmware_that_refuses_a_token_base_runs_until_a_rebuild_and_then_return
     load = b"        config = load()"
     refusal = b"\n        if b'token_base' in open('raftnow-config.json', 'rb').read():"
     refusal += b" raise ConfigError('unknown setting')"
-    monkeypatch.setitem(FAULTS, "baseless", ("start", load, load + refusal))
+    monkeypatch.setitem(FAULTS, "baseless", ("firmware/board/start", load, load + refusal))
     assert "node 1: confirmed" in cluster.update("baseless", 1)
     cluster.release = OLD
     cluster.run("cluster", "rebuild", "--yes", "--app", cluster.owner.folder / "app.py")
