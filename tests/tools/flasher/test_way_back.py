@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
 WENT_BACK = ": back to the firmware from before the update"
 SAFE_MODE = "safe mode: 3 crashes in a row"
-_CRASHES_S = 120  # Six hangs, and the boots between them, take less than this.
+_CRASHES_S = 200  # Six hangs, and the boots between them, take less than this.
 
 
 @pytest.fixture

@@ -78,10 +78,14 @@ for _ in Partition.find(Partition.TYPE_DATA, label="otadata"):
         if n % 8 == 0:
             print(".")
 """
+# A build of the owner's may lack the module, and then never goes back.
 _END_WAY_BACK = """
 from esp32 import Partition
 for otadata in Partition.find(Partition.TYPE_DATA, label="otadata"):
-    from raftnow.firmware.flash.otadata import end_way_back
+    try:
+        from raftnow.firmware.flash.otadata import end_way_back
+    except ImportError:
+        break
     end_way_back(otadata)
 """
 _ERASE_RTC_MEMORY = """
@@ -174,9 +178,9 @@ def finds_node_config(board: Repl) -> bool:
 
 
 def end_way_back(board: Repl) -> None:
-    """Keep the board, which has this raftnow's firmware, from returning to an earlier one.
+    """Keep the board from returning to the firmware that it had before an update by radio.
 
-    That one may refuse the files, the config or the journal that the board is about to get.
+    That firmware may refuse the files, the config or the journal that the board is about to get.
     """
     board.run(_END_WAY_BACK)
 

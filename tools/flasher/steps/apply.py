@@ -115,8 +115,7 @@ def _provision(
 
         if Loss.START_FILES in row.losses or Loss.SOURCE in row.losses:
             writer.save_files(session, board, board.own_scripts)
-        if not identity.is_own_build:
-            wiping.end_way_back(repl)
+        wiping.end_way_back(repl)
         if row.erasure == Erasure.STATE:
             writer.forget(session, board, repl)
         if row.action == Action.FLASH:

@@ -3,7 +3,7 @@
 import hashlib
 from collections import defaultdict
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from raftnow.firmware import versions
 from raftnow.firmware.apps.settings_files import undo_give_up
@@ -12,6 +12,7 @@ from raftnow.firmware.node import update_requests as requests
 from raftnow.firmware.node.update_requests import ON_TRIAL, ROLLED_BACK, SECTOR, SETTLED
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools import build
+from tests.rigs.virtual.nor import NorFlash
 from tests.rigs.virtual.ota import PENDING, Ota
 
 if TYPE_CHECKING:
@@ -120,7 +121,8 @@ class _Bootloader(Ota):
     """ESP-IDF's choice between `slots`, whose records are in the partition `records`."""
 
     def __init__(self, records: Partition, slots: tuple[Partition, Partition]) -> None:
-        super().__init__(records, [(0, 0, 0, 0, label) for label in ("otadata", "ota_0", "ota_1")])
+        table = [(0, 0, 0, 0, label) for label in ("otadata", "ota_0", "ota_1")]
+        super().__init__(cast(NorFlash, records), table)
         self._images = slots
 
     def image_size(self, slot: int) -> int:
