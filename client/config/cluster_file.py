@@ -10,7 +10,10 @@ from typing import Any
 
 from raftnow.client.config import cluster_schema
 
-VERSION = 2
+# Only a file with a `token_base` has version 3. An older raftnow then refuses the file, instead of
+# advising to remove that setting.
+VERSION = 3
+_WITHOUT_TOKEN_BASE = 2
 # The values in this template are placeholders. Keep each section's comments below its header.
 # tomlkit treats a comment above a header as part of the previous section, so it would insert new
 # settings between the comment and the header.
@@ -71,7 +74,7 @@ def migrate(document: dict[str, Any]) -> None:
 
     A file that has any new name is left alone: a stray `password` may be meant for the broker.
     """
-    if document.pop("version", None) == VERSION:
+    if document.pop("version", 1) >= _WITHOUT_TOKEN_BASE:
         return
     state, boards = document.get("state"), document.get("boards", {})
     if not isinstance(state, dict) or not isinstance(boards, dict):
@@ -122,8 +125,10 @@ def text_of(values: dict[str, Any], old_text: str = "") -> str:
     state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
     kept = _without_old_tables(old_text, values["boards"])
     document = tomlkit.parse(_with_new_names(kept) or _TEMPLATE)
-    if "version" in document:
+    if "token_base" in state:
         user_values["version"] = VERSION
+    elif "version" in document:
+        user_values["version"] = _WITHOUT_TOKEN_BASE
     _update(document, user_values)
     for mac, board in values["boards"].items():
         _label_board(document.get("boards", {})[mac], board["id"])

@@ -1,5 +1,6 @@
 """The files of a host, and the records of a RawNode."""
 
+import json
 import pickle
 import shutil
 import sqlite3
@@ -13,6 +14,7 @@ from raftnow.client.observer.state.notes import NoteKind
 from raftnow.client.observer.timeline.recording import Recording
 from raftnow.client.text.names import ROLE_NAMES
 from raftnow.client.text.store_text import contents, store_of
+from raftnow.firmware.config import Config
 from raftnow.raft import RawNode
 from raftnow.raft.wire.message import APPEND, LEARNER
 from raftnow.tools.admin import backup
@@ -71,6 +73,13 @@ def test_cluster_file_has_the_firmware_of_each_board():
     cluster = ClusterConfig.load(SAMPLES / "0a4e02a4/garden.toml")
 
     assert [board.firmware for board in cluster.boards] == ["400c0704", "", ""]
+
+
+def test_rebuilt_cluster_file_and_its_node_have_their_token_base():
+    cluster = ClusterConfig.load(SAMPLES / "rebuilt/cluster_3.toml")
+    config = Config(json.loads((SAMPLES / "rebuilt/raftnow-config.json").read_bytes()))
+
+    assert (cluster.token_base, config.token_base) == (1_048_642, 1_048_642)
 
 
 def test_cluster_file_has_its_gateway():

@@ -1,6 +1,7 @@
 """A cluster file or a backup may state its version. A newer one is refused, and left as it is."""
 
 import json
+import tomllib
 
 import pytest
 
@@ -9,7 +10,7 @@ from raftnow.client.errors import UserError
 from raftnow.tools.admin import backup
 from tests.support.cli import output_of
 
-NEWER_CLUSTER = "version = 3\nname = 1\n[unheard_of]\n"
+NEWER_CLUSTER = "version = 4\nname = 1\n[unheard_of]\n"
 
 
 @pytest.fixture
@@ -28,20 +29,32 @@ def test_cluster_file_keeps_its_stated_version_through_an_edit(path):
     assert path.read_text() == text
 
 
+def test_cluster_file_has_version_3_only_while_it_has_a_token_base(path):
+    ClusterConfig.create("garden", [1]).save(path)
+    versions = [tomllib.loads(path.read_text()).get("version")]
+
+    for base in 1 << 20, 0:
+        with editing(path) as cluster:
+            cluster.token_base = base
+        versions.append(tomllib.loads(path.read_text())["version"])
+
+    assert versions == [None, 3, 2]
+
+
 @pytest.mark.parametrize("command", ["status", "flash", "update", "cluster destroy"])
 def test_newer_cluster_file_is_refused_before_its_contents_are_judged(path, command):
     path.write_text(NEWER_CLUSTER)
 
     output = output_of(*command.split(), "--cluster", path, code=1)
 
-    assert "garden.toml is a cluster file of version 3" in output
+    assert "garden.toml is a cluster file of version 4" in output
     assert path.read_text() == NEWER_CLUSTER
 
 
 def test_newer_cluster_file_is_not_replaced(path):
     path.write_text(NEWER_CLUSTER)
 
-    with pytest.raises(ClusterError, match="version 3.*update raftnow"):
+    with pytest.raises(ClusterError, match="version 4.*update raftnow"):
         ClusterConfig.create("garden", [1]).save(path)
 
     assert path.read_text() == NEWER_CLUSTER
