@@ -25,14 +25,12 @@ PROGRESS = printf '%s ' "$(1)" >&2; \
 # upgrade of Python, it no longer finds its packages, and is created again too.
 CREATED := $(VENV)/created-$(firstword $(shell pwd -P | cksum))
 BROKEN := $(shell $(BIN)/python -I -c 'import pip' 2>/dev/null || echo broken-venv)
-# It is also created again if PYTHON names another Python than its own. Other programs use that
-# environment variable too, so there it counts only if it is new enough.
+# It is also created again if the command names another PYTHON than its own. The environment
+# variable does not do that, because it may be meant for another program.
 IDENTITY := -c 'import os, sys; print(sys.version_info[:2], os.path.realpath(sys.base_prefix))'
 IF_OTHER = [ "$$($(PYTHON) $(IDENTITY))" = "$$($(BIN)/python $(IDENTITY))" ] || echo broken-venv
 ifeq ($(origin PYTHON),command line)
 BROKEN += $(shell exec 2>/dev/null; $(IF_OTHER))
-else ifeq ($(origin PYTHON),environment)
-BROKEN += $(shell exec 2>/dev/null; $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || exit; $(IF_OTHER))
 endif
 # The computer's own pip fetches a new one, which is faster. Where it cannot, venv brings an old one.
 $(CREATED): $(BROKEN)

@@ -15,7 +15,7 @@ class FirmwareReport(NamedTuple):
         slots: The number of its application partitions.
         slot: The one that it runs, 0 or 1.
         state: SETTLED, ON_TRIAL or ROLLED_BACK.
-        flash_mb: The size of its flash.
+        flash_mb: The size of its flash, as far as it is used.
         chip: Its chip's id in an image header.
         digest: Its tools.build.firmware_digest, or OWN_BUILD.
         machine: The hardware for which its MicroPython was built.

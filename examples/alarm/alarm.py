@@ -1,7 +1,8 @@
 """A home alarm: a door sensor on a battery, a panel with a keypad, a siren and a fire sensor.
 
 On the keypad, 1234* arms it and 1234# disarms it. The nodes are named panel, siren, kitchen and
-door. Flash the door with `--may-be-offline`, so that it may sleep.
+door. Flash the door with `--may-be-offline`, so that it may sleep. A fire sensor that does not
+answer counts as a fire, and sounds the siren until it answers again.
 
 It needs bme280.py, from the package micropython-bme280 on PyPI, in a folder `lib` beside this file.
 `make demo EXAMPLE=alarm` fetches that, and starts the demo.

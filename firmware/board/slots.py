@@ -46,7 +46,7 @@ class BoardSlots:
         self.state = SETTLED
         self.start_files_version = supervisor.start_files_version
         self.machine = os.uname().machine
-        # MicroPython's file system reaches to the end of the flash.
+        # MicroPython's file system reaches to the end of the flash, but at most to 16 MB.
         places = [each.info() for each in Partition.find(Partition.TYPE_DATA)]
         self.flash_mb = max([place[2] + place[3] for place in places]) >> 20
 

@@ -197,9 +197,8 @@ def test_venv_is_created_again_if_python_was_upgraded(tmp_path, has_its_packages
     [
         ((3, 15), "argument", False),
         ((3, 14), "argument", True),
-        ((3, 14), "environment", True),
         ((3, 12), "argument", True),  # The recipe then says that it is too old.
-        ((3, 12), "environment", False),  # That one is meant for another program.
+        ((3, 14), "environment", False),  # That one may be meant for another program.
         ((3, 14), "default", False),
     ],
 )

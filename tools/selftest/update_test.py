@@ -83,8 +83,8 @@ class _Test:
         chip = images.BY_NUMBER[self._old.chip].name
         self._results = report.Results(
             setup=[
-                f"node {node} of {len(members)}: an {chip} with {self._old.flash_mb} MB of flash,"
-                f" firmware {self._old.digest} in slot {self._old.slot}",
+                f"node {node} of {len(members)}: an {chip} with {self._old.flash_mb} MB of usable"
+                f" flash, firmware {self._old.digest} in slot {self._old.slot}",
                 f"rate {cluster.rate}, by {'USB' if link.transport.is_usb else 'a collector'}",
             ]
         )
