@@ -110,15 +110,18 @@ def go_back(why: str) -> None:
     """
     for otadata in _find_otadata():
         sector = way_back(otadata)
-        if sector is not None:
-            from raftnow.firmware.apps.settings_files import undo_give_up
-
+        if sector is None:
+            return
+        try:
             why += ": back to the firmware from before the update"
             print("raftnow:", why)
             supervisor.log(why)
             crashes = supervisor.get_crashes()
             crashes.forget()
             crashes.record_clean_stop()
+            from raftnow.firmware.apps.settings_files import undo_give_up
+
             undo_give_up(crashes)
+        finally:  # This firmware is faulty, so any of that may fail.
             take_way_back(otadata, sector)
             machine.reset()

@@ -119,12 +119,14 @@ class Updater:
                 self._check_writable()
                 _check(idle, number, data[4:])
                 self._start_ms = self._replica.now_ms() + _ANSWER_MS
-        else:
+        elif requests.ERASE <= operation <= requests.WRITE:
             sector = number // SECTOR if operation == requests.WRITE else number
             if sector != requests.SPARE_SECTOR:
                 self._check_writable()
                 slots.end_way_back()
             _write(running, idle, operation, number, data)
+        else:
+            raise ValueError("it does not know this request")
         return None
 
     def _check_writable(self) -> None:
@@ -138,14 +140,12 @@ def _write(running: "Slot", idle: "Slot", operation: int, number: int, data: byt
         idle.writeblocks(number // SECTOR, data, number % SECTOR)
     elif operation == requests.ERASE:
         idle.ioctl(_ERASE_BLOCK, number)
-    elif operation == requests.COPY:
+    else:
         (source,) = unpack_from("<H", data)
         piece = bytearray(_PIECE_BYTES)
         for offset in range(0, SECTOR, _PIECE_BYTES):
             running.readblocks(source, piece, offset)
             idle.writeblocks(number, piece, offset)
-    else:
-        raise ValueError("it does not know this request")
 
 
 def _check(slot: "Slot", sector: int, expected: bytes) -> None:

@@ -7,6 +7,7 @@ from raftnow.client.status.firmware import FirmwareReport
 from raftnow.firmware import versions
 from raftnow.firmware.node import admin, update_requests
 from raftnow.tools import build
+from raftnow.tools.image import partitions
 
 
 def test_requests_are_those_of_the_first_release():
@@ -39,6 +40,10 @@ def test_requests_are_those_of_the_first_release():
         "ON_TRIAL": 1,
         "ROLLED_BACK": 2,
     }
+
+
+def test_spare_sector_is_the_last_of_a_slot():
+    assert partitions.SECOND_SLOT.size == (update_requests.SPARE_SECTOR + 1) * 4096
 
 
 def test_report_is_decoded():

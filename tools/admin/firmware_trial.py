@@ -79,12 +79,15 @@ class Trial:
         well_since_s = None
         longest_run_s = 0
         why = "it never answered on the new one"
+        elsewhere = ""
         is_ended = False
         while (now_s := link.monotonic_s()) - began_s < RETURN_S:
             boot, report = self._report_after_restart()
             if report and report.slot == self._old_slot:
                 why = why if report.is_rolled_back else "it did not start the new one"
                 advice = self._see_logs(may_be_power=not is_ended)
+                if why == elsewhere:
+                    advice = f"See {command_line('logs')}"
                 raise TrialFailed(f"{label} runs its old firmware again, because {why}. {advice}")
             if boot is None:
                 well_since_s = None
@@ -163,7 +166,7 @@ class Trial:
         # A sensor or the Wi-Fi may not be ready at boot. The node shows that error for a minute.
         return place_and_type[1:] != ["OSError"] or app.since_s < WELL_S
 
-    def later_failure(self) -> str:
+    def later_failure(self, may_be_silent: bool) -> str:
         """After the confirmation, return how the node or its app has failed, or "".
 
         It may have been the first to lead on the new firmware, or to run the code inside a lock.
@@ -171,7 +174,7 @@ class Trial:
         label = self._slots.label
         restarts = self._read(queries.RESTARTS, STALE).values
         if restarts is None:
-            return ""
+            return "" if may_be_silent else f"{label} does not answer on the new firmware"
         if self._restarts is not None and restarts > self._restarts:
             return f"{label} has crashed or lost power on the new firmware"
         self._restarts = restarts  # A node that stays up sets its count to 0.
@@ -191,8 +194,8 @@ class Trial:
         self._restarts = self._read(queries.RESTARTS, STALE).values
         try:
             # Without data, this is a copy of the node's old firmware, which has just written it.
-            if content.data and not slots.can_write():
-                return "it could not take another update (it writes its flash wrongly)"
+            if content.data and not slots.can_fill(content):
+                return "it could not take another update (it reads or writes its flash wrongly)"
             slots.app_piece(0)
             slots.confirm(content)
         except (Refused, LinkError) as error:

@@ -40,14 +40,16 @@ FAULTS = {
         b"    def open(self, run): 1 // 0\n    def unused(",
     ),
     "receiver": ("firmware/board/slots", b'open("/" + ', b'open(1 // 0, "/" + '),
-    "writer": ("firmware/services/update", b"data, number % ", b"data[1:], number % "),
-    "copier": ("firmware/services/update", b"readblocks(source,", b"readblocks(source + 1,"),
+    "writer": ("firmware/services/update", b"data, number % 4096", b"data, number % 256"),
+    "copier": ("firmware/services/update", b'unpack_from("<H"', b'unpack_from(">H"'),
+    "hasher": ("firmware/services/update", b"(slot, number + offset)", b"(slot, number)"),
 }
 # These pass a trial. The first three strike at each later boot.
 HIDDEN_FAULTS = {
     "crashes": ("firmware/board/start", _START, _LATER % b"1 // 0"),
     "hangs": ("firmware/board/start", _START, _LATER % b"__import__('time').sleep(999)"),
     "stops": ("firmware/board/start", _START, _LATER % b"raise ConfigError('new')"),
+    "settings": ("firmware/apps/settings_files", b"import Authenticator", b"import Authenticater"),
     "leader": ("raft/state/node", b"self.leadership.begin(", b"self.leadership.begins("),
     "gateway": ("firmware/home_assistant/gateway", b"router.make_room()", b"router.make_rooms()"),
 }

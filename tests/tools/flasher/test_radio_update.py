@@ -249,7 +249,7 @@ def test_node_without_a_fitting_image_is_named_and_the_others_are_updated(tmp_pa
             owner.usb_host.add(kind, megabytes=8)
         owner.run("flash", "--all", "--yes")
         with monkeypatch.context() as patch:
-            patch.setattr(radio_update, "SPARE_SECTOR", 3)
+            patch.setattr(radio_update, "_SECTORS_MAX", 3)
             too_large = owner.run("update", "--radio", code=1, version=2)
 
         output = owner.run("update", "--radio", "--image", image, code=1, version=2)

@@ -5,7 +5,7 @@ import pytest
 from raftnow.client.config.cluster_config import editing
 from raftnow.client.connection.link import Link
 from raftnow.client.operations.slots import Content, RemoteSlots
-from raftnow.firmware.node.update_requests import SECTOR, SPARE_SECTOR
+from raftnow.firmware.node.update_requests import SECTOR
 from raftnow.tools.admin import status
 from raftnow.tools.admin.monitor import events
 from raftnow.tools.image import partitions
@@ -100,17 +100,14 @@ def test_node_whose_earlier_firmware_crashes_too_ends_in_safe_mode(cluster):
 
 
 @pytest.mark.nightly
-def test_trial_leaves_an_image_that_reaches_the_spare_sector_whole(cluster):
-    end = partitions.APPLICATION.end
-    assert end == partitions.APPLICATION.address + (SPARE_SECTOR + 1) * SECTOR
-    tail = b"the end of an image".ljust(10 * SECTOR, b".")
-    with cluster.boards.image("board3").open("r+b") as flash:
-        flash.seek(end - len(tail))
-        flash.write(tail)
+def test_node_goes_back_even_if_the_remedy_for_settings_is_what_crashes(cluster):
+    cluster.update("settings", 3)
+    with editing(cluster.owner.file) as file:
+        file.boards[2].name = "shed"
 
-    assert "confirmed" in cluster.update(2, 3)
+    cluster.run("config", "push", "--yes", code=None)
 
-    assert cluster.flash_of(3)[:end].endswith(tail)
+    wait_until(lambda: WENT_BACK in cluster.console(3), _CRASHES_S)
 
 
 def test_update_stops_when_an_updated_node_crashes_as_the_leader(cluster):

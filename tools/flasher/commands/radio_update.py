@@ -5,7 +5,7 @@ as the cluster is worse off than before it.
 """
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -43,6 +43,8 @@ from raftnow.tools.image import ImageError, images, partitions
 
 _BY_USB = "update it by USB"
 _WAKING_MINUTES = 60
+# A trial erases the spare sector. The old image, which may be a little larger, must not reach it.
+_SECTORS_MAX = SPARE_SECTOR - 3
 _STEADY_S = 3  # A gateway that fails just after it has connected is never active for this long.
 
 
@@ -246,11 +248,13 @@ class _RadioUpdate:
             raise _Unfit("is still on an earlier trial: run this again in 2 minutes")
         slots = RemoteSlots(self._link, node)
         content = self._content_for(slots, report, entry)
-        if not slots.runs(content):
-            return _Job(slots, content)
-        self._record(node)
-        self._say(node, "is up to date")
-        return None
+        if slots.runs(content):
+            self._record(node)
+            self._say(node, "is up to date")
+            return None
+        if len(content.hashes) > _SECTORS_MAX:
+            raise _Unfit(f"was flashed with an app that fills its slot: {_BY_USB}")
+        return _Job(slots, content)
 
     def _content_for(
         self, slots: RemoteSlots, report: FirmwareReport, entry: BoardEntry
@@ -270,10 +274,7 @@ class _RadioUpdate:
                 f" --image, or {_BY_USB}"
             )
         _, application = image.application
-        content = Content.of(application)
-        if content.last >= SPARE_SECTOR:
-            raise _Unfit(f"was flashed with an app that fills its slot: {_BY_USB}")
-        return content
+        return Content.of(application)
 
     # The update of one node
 
@@ -301,17 +302,18 @@ class _RadioUpdate:
         make_way(self._link, node, voters, self._updated, self._say_of_cluster, self._stop_if_hurt)
 
     def _stop_if_hurt(self) -> None:
-        if failure := self._later_failure():
+        if failure := self._later_failure(may_be_silent=self._updated):
             raise BoardError(f"{failure}, so the update stops. See {command_line('logs')}")
 
-    def _later_failure(self) -> str:
-        return next(filter(None, (trial.later_failure() for trial in self._updated.values())), "")
+    def _later_failure(self, may_be_silent: Container[int]) -> str:
+        failures = (trial.later_failure(n in may_be_silent) for n, trial in self._updated.items())
+        return next(filter(None, failures), "")
 
     def _harm(self) -> str:
         """Return how the cluster is worse off than before this run, or ""."""
         if self._had_gateway and not self._check_gateway():
             return "the gateway to Home Assistant has stopped working"
-        return self._later_failure()
+        return self._later_failure(may_be_silent=self._cluster.non_voters)
 
     def _check_gateway(self) -> bool:
         """Return whether the gateway works. If the leader is silent, repeat its last answer."""

@@ -136,6 +136,7 @@ class SimulatedSlots:
     mode, faulty firmware returns once to the confirmed firmware before it, if that is untouched.
 
     Attributes:
+        confirmations: How many trials were confirmed.
         has_gone_back: Whether that has happened since the last confirmation.
     """
 
@@ -143,6 +144,7 @@ class SimulatedSlots:
     flash_mb = 8
     machine = MACHINE
     is_selected = True
+    confirmations = 0
     node: DeploymentNode
 
     def __init__(self) -> None:
@@ -227,6 +229,7 @@ class SimulatedSlots:
         if self.state == ON_TRIAL:
             self._bootloader.mark_valid()
             self.state = SETTLED
+            self.confirmations += 1
             self.idle.is_touched = False
             self._may_go_back = True
             self.has_gone_back = False

@@ -4,7 +4,6 @@ import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from random import Random
 
 from raftnow.firmware.node.metadata import SETTINGS
 from raftnow.firmware.node.update_requests import ON_TRIAL
@@ -60,6 +59,8 @@ class Releases:
                 radio_update.update(session, (), Options())
 
         self._host.usb.for_radio = image
+        nodes = self._deployment.nodes(with_battery=True)
+        confirmations = {node.id: node.board.slots.confirmations for node in nodes}
         is_complete = self._command(f"update --radio ({firmware.Partition(image).fault})", send)
         self._host.usb.for_radio = b""
         printed = self._host.printed
@@ -72,7 +73,11 @@ class Releases:
 
         demand(world, have_trials_ended, "the end of all trials", update.TRIAL_MS + 10_000)
         updated = {node for node, each in slots.items() if each.running.image == image}
-        reached = updated | {node for node, each in slots.items() if each.has_gone_back}
+        reached = updated | {
+            node
+            for node, each in slots.items()
+            if each.has_gone_back and each.confirmations > confirmations[node]
+        }
         confirmed = set(map(int, re.findall(r"node (\d+): confirmed", printed))) & slots.keys()
         members = {node for node, _, role, _ in world.checks.configuration.members if role}
         if not confirmed <= reached or (is_complete and slots.keys() & members - reached):
@@ -80,24 +85,27 @@ class Releases:
             raise world.violation("true report", facts)
         return updated == slots.keys()
 
-    def faulty_nodes(self) -> list[DeploymentNode]:
-        nodes = self._deployment.nodes(with_battery=True)
-        return [node for node in nodes if node.board.slots.running.fault != firmware.GOOD]
+    def affected_nodes(self) -> list[DeploymentNode]:
+        """Return the nodes that run a faulty release, or have gone back from one."""
+        return [
+            node
+            for node in self._deployment.nodes(with_battery=True)
+            if node.board.slots.running.fault != firmware.GOOD or node.board.slots.has_gone_back
+        ]
 
-    def provoke(self, random: Random) -> None:
-        """Use the cluster for a while, as would set off a hidden fault."""
+    def provoke(self, victim: DeploymentNode, wait_ms: int) -> None:
+        """Use the cluster for a while, as would set off a hidden fault of `victim`."""
         world = self._world
-        victim = random.choice(self.faulty_nodes())
         if victim.alive and victim.board.slots.running.fault == firmware.AT_WRITE:
             self._note("a key is written")
             world.propose(victim.id, set_command(firmware.FUSE, self._number))
         elif victim.board.slots.running.fault == firmware.AS_LEADER and world.leader():
             self._note(f"node {victim.id} is asked to lead")
             world.admin.transfer(victim.id)
-        world.run(random.choice((1000, 10_000, 40_000)))
+        world.run(wait_ms)
 
     def mend(self) -> None:
-        """Send a good release until no node has a faulty one.
+        """Send a good release until each affected node has it.
 
         Only a node whose way back that release has erased may need a cable.
         """
@@ -105,14 +113,14 @@ class Releases:
         for _ in range(_TRIES):
             self.send(image)
             self._world.run(_RETURN_MS)
-            for node in filter(_needs_cable, self.faulty_nodes()):
+            for node in filter(_needs_cable, self.affected_nodes()):
                 self._note(f"node {node.id} is updated by USB")
                 node.kill()
                 node.board.slots.flash(image)
                 node.start()
-            if not self.faulty_nodes():
+            if not self.affected_nodes():
                 return
-        stuck = [node.id for node in self.faulty_nodes()]
+        stuck = [node.id for node in self.affected_nodes()]
         raise self._world.violation("way back", f"nodes {stuck} do not take the mended release")
 
     def demand_settings(self, limit_ms: int) -> None:
