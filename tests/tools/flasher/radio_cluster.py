@@ -40,7 +40,7 @@ FAULTS = {
         b"    def open(self, run): 1 // 0\n    def unused(",
     ),
     "receiver": ("firmware/board/slots", b'open("/" + ', b'open(1 // 0, "/" + '),
-    "writer": ("firmware/services/update", b"data, number % 4096", b"data, number % 256"),
+    "writer": ("firmware/services/update", b"data, number % ", b"data, 255 & number % "),
     "copier": ("firmware/services/update", b'unpack_from("<H"', b'unpack_from(">H"'),
     "hasher": ("firmware/services/update", b"(slot, number + offset)", b"(slot, number)"),
 }

@@ -43,8 +43,8 @@ from raftnow.tools.image import ImageError, images, partitions
 
 _BY_USB = "update it by USB"
 _WAKING_MINUTES = 60
-# A trial erases the spare sector. The old image, which may be a little larger, must not reach it.
-_SECTORS_MAX = SPARE_SECTOR - 3
+# A trial erases the spare sector. The old image, which may be 16 KB larger, must not reach it.
+_SECTORS_MAX = SPARE_SECTOR - 4
 _STEADY_S = 3  # A gateway that fails just after it has connected is never active for this long.
 
 

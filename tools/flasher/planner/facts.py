@@ -99,6 +99,10 @@ class BoardConfig:
         return max(self.values.get("revision", 0), self.pushed_revision)
 
     @property
+    def token_base(self) -> int:
+        return self.values.get("token_base", 0)
+
+    @property
     def voters(self) -> list[int] | None:
         """The initial voters, or None if the config has no such list."""
         return self.values.get("voters")

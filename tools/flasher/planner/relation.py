@@ -68,4 +68,6 @@ def contradiction(board: PluggedBoard, cluster: ClusterConfig) -> str:
         return f"knows this cluster by the name {config.cluster_name}"
     if config.revision > cluster.revision:
         return "has newer settings"
+    if config.token_base > cluster.token_base:
+        return f"has token_base = {config.token_base}, which belongs under [state]"
     return ""
