@@ -40,6 +40,14 @@ class FirmwareReport(NamedTuple):
     def is_rolled_back(self) -> bool:
         return self.state == requests.ROLLED_BACK
 
+    def has_given_up(self, digest: str, recorded: str) -> bool:
+        """Return whether the node has gone back from the firmware `digest` after its trial.
+
+        A node reports any rollback alike. But only confirmed firmware is `recorded` for it in the
+        cluster file.
+        """
+        return self.is_rolled_back and recorded == digest != self.digest
+
     @classmethod
     def read(cls, answer: bytes) -> FirmwareReport | None:
         """Decode an answer. Return None if the node is too old, or has no heap for a report."""

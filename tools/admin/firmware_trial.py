@@ -166,22 +166,28 @@ class Trial:
         # A sensor or the Wi-Fi may not be ready at boot. The node shows that error for a minute.
         return place_and_type[1:] != ["OSError"] or app.since_s < WELL_S
 
-    def later_failure(self, may_be_silent: bool) -> str:
-        """After the confirmation, return how the node or its app has failed, or "".
+    def later_crash(self) -> str:
+        """After the confirmation, return that the node has crashed or lost power, or ""."""
+        restarts = self._read(queries.RESTARTS, STALE).values
+        if restarts is None:
+            return ""
+        if self._restarts is not None and restarts > self._restarts:
+            return f"{self._slots.label} has crashed or lost power on the new firmware"
+        self._restarts = restarts  # A node that stays up sets its count to 0.
+        return ""
+
+    def later_failure(self, may_sleep: bool) -> str:
+        """After the confirmation, return how the node or its app fails now, or "". That may pass.
 
         It may have been the first to lead on the new firmware, or to run the code inside a lock.
         """
         label = self._slots.label
-        restarts = self._read(queries.RESTARTS, STALE).values
-        if restarts is None:
-            return "" if may_be_silent else f"{label} does not answer on the new firmware"
-        if self._restarts is not None and restarts > self._restarts:
-            return f"{label} has crashed or lost power on the new firmware"
-        self._restarts = restarts  # A node that stays up sets its count to 0.
         app = self._read(queries.APP_STATUS, STALE).values
-        if app is None or not self._has_new_failure(app):
-            return ""
-        return f"the app of {label} fails on the new firmware ({printable(app.app_error)})"
+        if app is None:
+            return "" if may_sleep else f"{label} does not answer on the new firmware"
+        if self._has_new_failure(app):
+            return f"the app of {label} fails on the new firmware ({printable(app.app_error)})"
+        return self.later_crash()
 
     def _needed_run_s(self) -> int:
         """Return for how long the app must run at a stretch. It may be one that ends or sleeps."""

@@ -7,12 +7,13 @@ import pytest
 from raftnow.client.connection.link import Link
 from raftnow.client.operations.slots import Content, Refused, RemoteSlots
 from raftnow.firmware import versions
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import status
 from raftnow.tools.admin.firmware_trial import Trial
 from raftnow.tools.admin.monitor import events
 from raftnow.tools.flasher.commands import radio_update
 from raftnow.tools.image import images, partitions
-from tests.support.harness.waiting import wait_until
+from tests.support.harness.waiting import WAIT_S, wait_until
 from tests.tools.flasher import fake_host
 from tests.tools.flasher.radio_cluster import APP, DIGEST, FAULTS, OLD, Cluster, digest_of
 from tests.tools.flasher.usb_boards import JtagC3, UsbBoard
@@ -133,6 +134,36 @@ def test_node_is_not_confirmed_if_its_job_fails_on_the_node_that_took_it_over(cl
 
     assert "node 3 runs its old firmware again, because the app of node 1 fails" in output
     assert "This run has updated node 1: to undo that" in output
+
+
+GLITCH = """
+import asyncio
+async def main(cluster):
+    while not await cluster.get("glitch", False, stale=True):
+        await asyncio.sleep(0.1)
+    if await cluster.get("glitch") == cluster.node.id:
+        await cluster.set("glitch", False)
+        raise OSError(116)
+    await asyncio.sleep(9999)
+"""
+
+
+@pytest.mark.nightly
+def test_passing_error_of_a_sensor_on_an_updated_node_stops_no_update(cluster, monkeypatch):
+    fill = RemoteSlots.fill
+
+    def fill_with_glitch(slots, content, on_plan):
+        fill(slots, content, on_plan)
+        if slots.node == 2:
+            slots.link.propose(None, set_command("glitch", 1), WAIT_S)
+            slots.link.wait(2)
+
+    monkeypatch.setattr(RemoteSlots, "fill", fill_with_glitch)
+    push(cluster, GLITCH)
+    cluster.run("transfer-leader", 3)
+
+    assert cluster.update(2, 1, 2).count(": confirmed") == 2
+    assert "OSError" in cluster.console(1)
 
 
 SLEEPER = """

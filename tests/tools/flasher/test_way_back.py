@@ -62,6 +62,15 @@ def test_node_goes_back_with_its_settings_and_its_app_and_takes_the_next_release
     assert "rolled back" not in cluster.run("status", code=None)
 
 
+@pytest.mark.nightly
+def test_sending_the_firmware_that_a_node_has_given_up_brings_a_warning(cluster):
+    assert "warning" not in cluster.update("crashes", 3)
+    set_off_fault(cluster, WENT_BACK)
+    wait_until(lambda: cluster.boards.level("board3", PIN))
+
+    assert "node 3: warning: it has had this firmware" in cluster.update("crashes", 3)
+
+
 def begin_an_update(cluster):
     """Leave a whole image in the idle slot, which no trial has seen."""
     start = partitions.SECOND_SLOT.address

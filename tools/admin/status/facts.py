@@ -346,12 +346,11 @@ def _other_firmware(
 
 
 def _gone_back(cluster: ClusterConfig, reports: Mapping[int, FirmwareReport | None]) -> list[int]:
-    """A node reports any rollback alike. But the file has only firmware that was confirmed."""
     return [
         board.id
         for board in cluster.boards
-        if (report := reports.get(board.id)) and report.is_rolled_back
-        if board.firmware == build.firmware_digest() != report.digest
+        if (report := reports.get(board.id))
+        and report.has_given_up(build.firmware_digest(), board.firmware)
     ]
 
 

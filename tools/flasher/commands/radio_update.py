@@ -5,7 +5,7 @@ as the cluster is worse off than before it.
 """
 
 import contextlib
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -34,6 +34,7 @@ from raftnow.raft.wire.message import STALE, VOTER
 from raftnow.tools import build
 from raftnow.tools.admin import saved_time
 from raftnow.tools.admin.firmware_trial import Trial
+from raftnow.tools.app.budget import WARNING
 from raftnow.tools.flasher import BoardError, installation
 from raftnow.tools.flasher.commands.majority import LEADER_S, await_trials, make_way
 from raftnow.tools.flasher.planner.facts import Options
@@ -254,6 +255,10 @@ class _RadioUpdate:
             return None
         if len(content.hashes) > _SECTORS_MAX:
             raise _Unfit(f"was flashed with an app that fills its slot: {_BY_USB}")
+        if report.has_given_up(build.firmware_digest(), entry.firmware):
+            self._say(
+                node, f"{WARNING}it has had this firmware, which kept failing after its trial"
+            )
         return _Job(slots, content)
 
     def _content_for(
@@ -299,21 +304,23 @@ class _RadioUpdate:
 
     def _make_way(self, node: int) -> None:
         voters = [each for each, role in current_members(self._link).items() if role == VOTER]
-        make_way(self._link, node, voters, self._updated, self._say_of_cluster, self._stop_if_hurt)
+        make_way(
+            self._link, node, voters, self._updated, self._say_of_cluster, self._stop_after_crash
+        )
 
-    def _stop_if_hurt(self) -> None:
-        if failure := self._later_failure(may_be_silent=self._updated):
-            raise BoardError(f"{failure}, so the update stops. See {command_line('logs')}")
-
-    def _later_failure(self, may_be_silent: Container[int]) -> str:
-        failures = (trial.later_failure(n in may_be_silent) for n, trial in self._updated.items())
-        return next(filter(None, failures), "")
+    def _stop_after_crash(self) -> None:
+        for trial in self._updated.values():
+            if crash := trial.later_crash():
+                raise BoardError(f"{crash}, so the update stops. See {command_line('logs')}")
 
     def _harm(self) -> str:
-        """Return how the cluster is worse off than before this run, or ""."""
+        """Return how the cluster is now worse off than before this run, or ""."""
         if self._had_gateway and not self._check_gateway():
             return "the gateway to Home Assistant has stopped working"
-        return self._later_failure(may_be_silent=self._cluster.non_voters)
+        for node, trial in self._updated.items():
+            if failure := trial.later_failure(may_sleep=node in self._cluster.non_voters):
+                return failure
+        return ""
 
     def _check_gateway(self) -> bool:
         """Return whether the gateway works. If the leader is silent, repeat its last answer."""
