@@ -3,14 +3,12 @@
 import os
 from errno import ENOENT
 
-import machine
 from esp32 import Partition
 
 from raftnow.firmware import unload, versions
 from raftnow.firmware.apps.app_files import FLASHED
 from raftnow.firmware.board import supervisor
 from raftnow.firmware.flash import nvs
-from raftnow.firmware.flash.otadata import end_way_back, is_rolled_back, take_way_back, way_back
 from raftnow.firmware.node.admin import REQUESTED
 from raftnow.firmware.node.update_requests import ON_TRIAL, ROLLED_BACK, SETTLED
 from raftnow.raft.wire.message import const
@@ -19,18 +17,11 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-unload("flash.otadata")  # It takes heap only as long as this module does.
-
 _OTA_1 = const(0x11)  # the subtype of the second slot
 
 
 def _partition(which: int) -> "Any":
     return Partition(which)  # type: ignore[unknown to the stubs]
-
-
-def _find_otadata() -> "list[Any]":
-    """Return a list with the partition `otadata`, which is empty on a board with one slot."""
-    return Partition.find(Partition.TYPE_DATA, label="otadata")
 
 
 class BoardSlots:
@@ -50,7 +41,11 @@ class BoardSlots:
         places = [each.info() for each in Partition.find(Partition.TYPE_DATA)]
         self.flash_mb = max([place[2] + place[3] for place in places]) >> 20
 
-        for otadata in _find_otadata():
+        for otadata in Partition.find(Partition.TYPE_DATA, label="otadata"):
+            # At the top, this import would keep that module on the heap for as long as this one.
+            from raftnow.firmware.flash.otadata import is_rolled_back
+
+            unload("flash.otadata")
             self._otadata = otadata
             self.idle = self.running.get_next_update()
             self.is_selected = _partition(Partition.BOOT).info() == self.running.info()
@@ -70,7 +65,12 @@ class BoardSlots:
             return b""
 
     def end_way_back(self) -> None:
-        end_way_back(self._otadata)
+        if self._otadata is not None:
+            from raftnow.firmware.flash.otadata import end_way_back
+
+            unload("flash.otadata")
+            end_way_back(self._otadata)
+            self._otadata = None  # The next sectors need not look again.
 
     def start_idle(self) -> None:
         # The next boot calls `switch`. Now its check of the image would block a lock's holder. And
@@ -101,27 +101,3 @@ def switch() -> None:
         supervisor.log("the new firmware is damaged, or does not suit this chip: %r" % error)
         return
     supervisor.restart(REQUESTED)
-
-
-def go_back(why: str) -> None:
-    """Restart with the firmware that ran before the last update. Return if there is no way back.
-
-    Call this only at boot, when nothing else is left but to stop, for the reason `why`.
-    """
-    for otadata in _find_otadata():
-        sector = way_back(otadata)
-        if sector is None:
-            return
-        try:
-            why += ": back to the firmware from before the update"
-            print("raftnow:", why)
-            supervisor.log(why)
-            crashes = supervisor.get_crashes()
-            crashes.forget()
-            crashes.record_clean_stop()
-            from raftnow.firmware.apps.settings_files import undo_give_up
-
-            undo_give_up(crashes)
-        finally:  # This firmware is faulty, so any of that may fail.
-            take_way_back(otadata, sector)
-            machine.reset()

@@ -199,7 +199,7 @@ class SimulatedSlots:
         return self.running.fault == IN_REQUEST.get(operation)
 
     def go_back(self) -> bool:
-        """Do as firmware.board.slots.go_back does. Return False if there is no way back."""
+        """Do as firmware.board.way_back.go_back does. Return False if there is no way back."""
         sector = otadata.way_back(self._otadata)
         if sector is None:
             self._check(not self.has_way_back, "enters safe mode, although it has a way back")
