@@ -3,11 +3,16 @@
 import machine
 from esp32 import Partition
 
-from raftnow.firmware.board import supervisor
 from raftnow.firmware.flash.otadata import take_way_back, way_back
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
-def go_back(why: str) -> None:
+    from raftnow.firmware.board.crashes import Crashes
+
+
+def go_back(why: str, crashes: "Crashes", log: "Callable[[str], object]") -> None:
     """Restart with the firmware that ran before the last update. Return if there is no way back.
 
     Call this only at boot, when nothing else is left but to stop, for the reason `why`.
@@ -19,8 +24,7 @@ def go_back(why: str) -> None:
         try:
             why += ": back to the firmware from before the update"
             print("raftnow:", why)
-            supervisor.log(why)
-            crashes = supervisor.get_crashes()
+            log(why)
             crashes.forget()
             crashes.record_clean_stop()
             from raftnow.firmware.apps.settings_files import undo_give_up
