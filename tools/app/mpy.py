@@ -1,6 +1,7 @@
 """A parser for the .mpy files that can be frozen (py/persistentcode.c)."""
 
 import io
+from dataclasses import dataclass
 from typing import NamedTuple
 
 # String constants with fewer bytes than this are interned, as in MicroPython's own build.
@@ -18,7 +19,15 @@ _TUPLE = 10
 _HAS_FUNCTIONS = 0x04
 _LENGTH_SHIFT = 3
 
-Constant = None | bool | int | float | str | bytes | tuple["Constant", ...]
+
+@dataclass(frozen=True)
+class BuiltInFunction:
+    """A C function of one argument. No file has such a constant, but a frozen module can."""
+
+    address: int
+
+
+Constant = None | bool | int | float | str | bytes | BuiltInFunction | tuple["Constant", ...]
 
 
 class Code(NamedTuple):
