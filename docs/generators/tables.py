@@ -141,10 +141,15 @@ def answers_tables() -> dict[str, str]:
     return {"lessons": table(("lesson", "question", "what happens, and why"), rows)}
 
 
-def _usable_chips() -> dict[str, chips.Model]:
-    """Return {name: model} for the chips that have free heap for an app in the worst case."""
-    models = {name: model for name, model in chips.MODELS.items() if model.app_kb().worst}
-    return models | {"a board whose image uses its PSRAM": chips.PSRAM}
+def _usable_chips() -> list[tuple[str, chips.Model, bool]]:
+    """Return (name, model, whether it keeps Bluetooth) of each chip that can always run an app."""
+    usable = []
+    for name, model in chips.MODELS.items():
+        if model.app_kb().worst:
+            usable.append((name, model, False))
+        if model.bluetooth_kb:
+            usable.append((f"{name}, if the app uses [Bluetooth](#bluetooth)", model, True))
+    return [*usable, ("a board whose image uses its PSRAM", chips.PSRAM, False)]
 
 
 def app_environment_parts() -> dict[str, str]:
@@ -152,12 +157,12 @@ def app_environment_parts() -> dict[str, str]:
     rows = [
         (
             name,
-            _heap_cell(model.app_kb()),
-            _heap_cell(model.app_kb(app_wifi=True)),
-            _heap_cell(model.app_kb(may_be_gateway=True)),
+            _heap_cell(model.app_kb(keeps_bluetooth=keeps)),
+            _heap_cell(model.app_kb(app_wifi=True, keeps_bluetooth=keeps)),
+            _heap_cell(model.app_kb(may_be_gateway=True, keeps_bluetooth=keeps)),
             "yes" if model.has_tls else "no",
         )
-        for name, model in _usable_chips().items()
+        for name, model, keeps in _usable_chips()
     ]
     head = (
         "chip",
@@ -183,14 +188,13 @@ def _heap_details() -> str:
     waiting_bytes = results["basics"]["waiting_task_bytes"]
     sockets_kb = results["sockets"]["code_bytes"] / 1024
     resolver_kb = results["sockets"]["resolver_bytes"] / 1024
-    fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
+    fewer_kb = chips.WITHOUT_BLUETOOTH.node.worst - chips.WITHOUT_BLUETOOTH.large_kb
     return (
         f"- A task takes {task_bytes} bytes, or {waiting_bytes} bytes while it waits in `set`."
         " Inside a lock it takes more, and the first such task also loads a module."
         " So does the first `cluster.output`.\n"
-        "- A node that uses a router has no room for eight writing tasks. Its worst case has"
-        f" {chips.WIFI_TASKS} with `app_wifi`. A gateway's has {chips.GATEWAY_TASKS} on every node,"
-        " because an old gateway cannot keep up with eight on each.\n"
+        f"- With `app_wifi`, the worst case has {chips.WIFI_TASKS} writing tasks instead of eight."
+        f" The gateway's figures assume {chips.GATEWAY_TASKS} writing task on each node.\n"
         f"- In a cluster of 15 nodes, the worst case leaves the app {fewer_kb} KB less.\n"
         "- An open [USB link](../how-to/links-and-range.md#the-usb-link) borrows up to"
         f" {usb_tap.TAP_BYTES / 1024:g} KB, which the node still reports as free."
@@ -235,8 +239,12 @@ def _ram_results() -> dict:
 def internals_tables() -> dict[str, str]:
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
     results = _ram_results()
-    plain_kb, wifi_kb = (results[case]["heap_bytes"] / 1000 for case in ("node", "wifi"))
-    heap = f"That heap has {plain_kb:.0f} KB, or {wifi_kb:.0f} KB if the node may use a router.\n"
+    cases = "node", "node_bluetooth", "wifi_bluetooth"
+    full_kb, plain_kb, wifi_kb = (results[case]["heap_bytes"] / 1000 for case in cases)
+    heap = (
+        f"The heap has {full_kb:.0f} KB. With Bluetooth, it has {plain_kb:.0f} KB, or"
+        f" {wifi_kb:.0f} KB if the node may use a router.\n"
+    )
 
     operations = {
         "get": "`get`",

@@ -232,7 +232,7 @@ def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
 
     for node in push_plan.with_less_heap:
         target = Target.of(cluster, node)
-        yield f"an app may then hold only {target.app_kb} on {target}  ({labels(cluster, [node])})"
+        yield f"an app may then hold only {target.budgets}  ({labels(cluster, [node])})"
 
 
 def _eligible_voters(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:

@@ -23,18 +23,29 @@ class Heap(NamedTuple):
         return f"{self.ordinary} KB ({self.worst} KB in the worst case)"
 
 
-# All of the following budgets are for a plain ESP32.
-APP_KB = Heap(21, 6)
-# The budget with the setting `app_wifi`.
-WIFI_APP_KB = Heap(13, 3)
-# The budget on a node that may be the MQTT gateway.
-GATEWAY_APP_KB = Heap(7, 1)
-# The worst case normally has eight tasks that write at once. A node that uses a router has too
-# little heap for eight, so these two budgets are for fewer tasks.
+class Budgets(NamedTuple):
+    """What an app may hold on a plain ESP32.
+
+    Attributes:
+        node: On a node that does not use a router.
+        wifi: With the setting `app_wifi`.
+        gateway: On a node that may be the MQTT gateway.
+        large_kb: The worst case of `node` in a cluster of 15 nodes instead of five.
+    """
+
+    node: Heap
+    wifi: Heap
+    gateway: Heap
+    large_kb: int
+
+
+# A node takes Bluetooth's memory unless its app needs it (firmware.board.bluetooth_memory).
+WITHOUT_BLUETOOTH = Budgets(Heap(51, 36), Heap(50, 40), Heap(44, 38), large_kb=32)
+WITH_BLUETOOTH = Budgets(Heap(21, 6), Heap(13, 3), Heap(7, 1), large_kb=2)
+# The worst case normally has eight tasks that write at once. With Bluetooth, a node that uses a
+# router has too little heap for eight, so its budgets are for fewer tasks.
 WIFI_TASKS = 4
 GATEWAY_TASKS = 1
-# The worst-case budget in a cluster of 15 nodes instead of five.
-LARGE_APP_KB = 2
 
 ESP32 = "ESP32"
 # Follows the name of a chip whose image uses external RAM.
@@ -45,23 +56,28 @@ class Model(NamedTuple):
     """The memory and the timers of a chip model.
 
     Attributes:
-        heap_kb: MicroPython's heap on a node that does not use a router.
+        heap_kb: MicroPython's heap on a node that does not use a router, and keeps Bluetooth.
         has_tls: Whether the memory outside the heap suffices for Wi-Fi and the 33 KB of TLS.
         timers: The number of hardware timers. The node takes the last one.
+        bluetooth_kb: What that heap gains if the app needs no Bluetooth.
     """
 
     heap_kb: int
     has_tls: bool = False
     timers: int = 4
+    bluetooth_kb: int = 0
 
-    def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> Heap:
+    def app_kb(
+        self, may_be_gateway: bool = False, app_wifi: bool = False, keeps_bluetooth: bool = False
+    ) -> Heap:
         """Return how much heap an app may use. That is 0 if even the firmware does not fit."""
+        budgets = WITHOUT_BLUETOOTH if self.bluetooth_kb and not keeps_bluetooth else WITH_BLUETOOTH
         if may_be_gateway:
-            on_esp32 = GATEWAY_APP_KB
+            on_esp32 = budgets.gateway
         elif app_wifi:
-            on_esp32 = WIFI_APP_KB
+            on_esp32 = budgets.wifi
         else:
-            on_esp32 = APP_KB
+            on_esp32 = budgets.node
 
         # Assume that the firmware needs the same heap on every model. So if a model has 10 KB more
         # heap than an ESP32, its app gets 10 KB more. For a smaller model, `extra_kb` is negative.
@@ -70,7 +86,7 @@ class Model(NamedTuple):
 
 
 MODELS = {
-    ESP32: Model(121),
+    ESP32: Model(121, bluetooth_kb=32),
     "ESP32-S2": Model(72),
     "ESP32-S3": Model(173, has_tls=True),
     "ESP32-C3": Model(137, timers=2),

@@ -1,17 +1,19 @@
 """Checking and bundling of a user's app."""
 
 import hashlib
+import re
 from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.client.errors import UserError
 from raftnow.client.status.app_status import split_app
-from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, number_of
+from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, NO_BLUETOOTH, number_of
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.tools.app import files, modules, mpy, source
 
 SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # the size limit of a bundle, in bytes
 _DIGEST_DIGITS = 12
+_BLUETOOTH = re.compile(rb"(bluetooth|aioble(\.\w+)?)\0")  # In .mpy data, a zero ends each text.
 
 
 class PackedApp(NamedTuple):
@@ -117,8 +119,18 @@ def pack(contents: dict[str, bytes]) -> PackedApp:
     head = " ".join(
         f"{path} {len(code)}:{digest_by_path[path]}" for path, code in code_by_path.items()
     )
-    bundle = head.encode() + b"\n" + b"".join(code_by_path.values()) + packed_files
+    mark = b"" if needs_bluetooth(code_by_path) else NO_BLUETOOTH
+    bundle = mark + head.encode() + b"\n" + b"".join(code_by_path.values()) + packed_files
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
+
+
+def needs_bluetooth(contents: dict[str, bytes]) -> bool:
+    """Return whether an app may import Bluetooth. `contents` is {module path: .mpy data}.
+
+    It may if one of its names or strings ends like such an import. That also finds
+    `__import__("bluetooth")`, and an `aioble` that lies on the board instead of in the app.
+    """
+    return any(map(_BLUETOOTH.search, contents.values()))
 
 
 def digests(contents: dict[str, bytes]) -> dict[str, str]:

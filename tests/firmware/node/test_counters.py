@@ -56,7 +56,7 @@ def test_time_of_day_can_be_set_when_its_serial_number_wraps():
     testbed = started_testbed()
     clocks = [node.driver.replica.find(TimeOfDay) for node in testbed.powered_nodes()]
     for clock in clocks:
-        clock._adopt(pack(SETTING, COUNTER_LIMIT - 1, 1, 0), testbed.now_ms - 1000)
+        clock.adopt(pack(SETTING, COUNTER_LIMIT - 1, 1, 0), testbed.now_ms - 1000)
 
     clocks[0].set(1, 3600)
     testbed.run(500)

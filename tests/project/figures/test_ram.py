@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from raftnow.tools.app import chips
 from tests.rigs.ram.board import FIRST_AREA_BYTES, second_area_bytes
 from tests.rigs.ram.leaks import Repetitions
 from tests.rigs.ram.life import APP, Case, Overload
@@ -39,6 +40,15 @@ def test_heap_of_an_esp32_is_smaller_if_the_node_may_use_a_router():
 
     assert round(without_router, -3) == 121_000
     assert round(with_router, -3) == 114_000
+
+
+@pytest.mark.parametrize("uses_router", [False, True])
+def test_heap_of_an_esp32_gains_what_its_model_says_from_bluetooth(uses_router):
+    model = chips.MODELS[chips.ESP32]
+
+    heap_bytes = FIRST_AREA_BYTES + second_area_bytes(uses_router, keeps_bluetooth=False)
+
+    assert round(heap_bytes / 1000) == model.heap_kb + model.bluetooth_kb
 
 
 @pytest.mark.nightly

@@ -104,13 +104,10 @@ def _restart() -> None:
     raise RuntimeError("the firmware has restarted its board")
 
 
-def put_modules(
-    mac: bytes, journal: object, espnow_class: type, ipoll: object, idf_bytes: int = 0
-) -> None:
+def put_modules(mac: bytes, journal: object, espnow_class: type, ipoll: object) -> None:
     """Put fakes of the chip's modules into sys.modules. `journal` is the flash partition.
 
-    `idf_bytes` is the size of ESP-IDF's largest free block. The heap can grow into that block. If
-    the size is 0, the heap cannot grow, but ESP-IDF still reports enough free memory for Wi-Fi.
+    The heap cannot grow, but ESP-IDF reports enough free memory for Wi-Fi.
     """
 
     def new_poller() -> StubPoller:
@@ -122,7 +119,7 @@ def put_modules(
     partitions = {"raft": [journal], "otadata": [], None: [partition]}
     partition.find = lambda kind, label=None: partitions[label]
     # A region is (total size, free bytes, largest free block, lowest number of free bytes).
-    heap_info = [(0, idf_bytes or 100_000, idf_bytes, 0)]
+    heap_info = [(0, 100_000, 0, 0)]
     wlan = Fake(PM_NONE=0, active=nothing, disconnect=nothing, isconnected=nothing)
     # Any query, such as `config("mac")`, returns `mac`. Setting a value does nothing.
     wlan.config = lambda *names, **values: mac if names else None

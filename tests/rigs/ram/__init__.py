@@ -8,5 +8,5 @@ board.py            that board: an emulated chip with the memory of an ESP32
 on_board.py         runs on the official image, and boots the firmware
 app.py, *_app.py    apps that the board runs
 waiting_tasks.py    also runs on the official image, and measures an app's tasks
-linked_hardware.py  the hardware of on_board.py
+linked_hardware.py  the hardware of on_board.py, with _bluetooth_memory.py
 """

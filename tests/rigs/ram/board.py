@@ -12,6 +12,9 @@ from tests.rigs.chip.measured import OLD_MS, MeasuredChip
 FIRST_AREA_BYTES = 56_000  # the first area of MicroPython's heap
 # ESP-IDF has this much memory left once Wi-Fi has started.
 IDF_BYTES = 98_304
+# Releasing Bluetooth's memory adds one large region, and this much in small ones.
+_BLUETOOTH_BLOCK_BYTES = 24_576
+_BLUETOOTH_REST_BYTES = 16_600
 
 # Must match on_board.py.
 _FAKES_BYTES = 10_240
@@ -20,19 +23,30 @@ _TABLES = 131 / 128
 # Must match linked_hardware.py.
 _IDF_FREE_AT = 0x20000010
 _HAS_RADIO_AT = 0x20000014
+_IDF_LARGEST_AT = 0x20000020
+_BLUETOOTH_MEMORY = pathlib.Path(__file__).with_name("_bluetooth_memory.py")
 _GROW = """\
 from stub_hardware import put_modules
-put_modules(b"", None, None, None, idf_bytes=%d)
-from raftnow.firmware.board import hardware
+put_modules(b"", None, None, None)
+import esp32
+esp32.idf_heap_info = lambda kind: [(0, %d, %d, 0)]
+from raftnow.firmware.board import hardware, supervisor
+supervisor.has_bluetooth_memory = %r
 hardware.grow_heap(%r)
 """
 
 
+def _idf_free_bytes(keeps_bluetooth: bool) -> int:
+    """Return what ESP-IDF has free before the heap grows."""
+    return IDF_BYTES + (0 if keeps_bluetooth else _BLUETOOTH_BLOCK_BYTES + _BLUETOOTH_REST_BYTES)
+
+
 @functools.cache
-def second_area_bytes(uses_router: bool) -> int:
+def second_area_bytes(uses_router: bool, keeps_bluetooth: bool = True) -> int:
     """Return the size of the area that the firmware adds to an ESP32's heap."""
     sources = {STUB_HARDWARE.name: STUB_HARDWARE.read_bytes()}
-    sources["grow.py"] = (_GROW % (IDF_BYTES, uses_router)).encode()
+    values = _idf_free_bytes(keeps_bluetooth), IDF_BYTES, not keeps_bluetooth, uses_router
+    sources["grow.py"] = (_GROW % values).encode()
     taken: list[int] = []
     with OfficialInterpreter(with_firmware(sources), FIRST_AREA_BYTES) as chip:
         chip.offer_memory(lambda: IDF_BYTES - sum(taken), taken.append)
@@ -47,6 +61,8 @@ class EmulatedBoard(MeasuredChip):
     Args:
         uses_router: Whether the node's settings allow it to use a router.
         frozen: {path: .mpy data} of an app's frozen modules.
+        keeps_bluetooth: Whether Bluetooth keeps its memory. The firmware then finds no choice, as
+            on the other chips.
         node, on_time, on_send: As for MeasuredChip.
 
     Attributes:
@@ -68,13 +84,17 @@ class EmulatedBoard(MeasuredChip):
         frozen: dict[str, bytes],
         on_time: Callable[[int], object],
         on_send: Callable[[bytes], object],
+        keeps_bluetooth: bool = True,
     ) -> None:
         self._frozen = frozen
+        self._keeps_bluetooth = keeps_bluetooth
+        if not keeps_bluetooth:
+            self.scripts = (_BLUETOOTH_MEMORY, *self.scripts)
         # The fake hardware modules take heap. Enlarge the heap's first area by that amount, so that
         # the firmware has as much left as on a board.
         first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
         super().__init__(node, first_bytes, on_time, on_send, OLD_MS)
-        self._second_bytes = second_area_bytes(uses_router)
+        self._second_bytes = second_area_bytes(uses_router, keeps_bluetooth)
         self._lent_bytes = 0
         self.overflows = 0
         self.heap_bytes = FIRST_AREA_BYTES + self._second_bytes
@@ -93,7 +113,7 @@ class EmulatedBoard(MeasuredChip):
         """Return the largest block that ESP-IDF can give to MicroPython's heap now."""
         has_second_area = self._lent_bytes != 0
         if has_second_area:
-            return IDF_BYTES - self._lent_bytes
+            return self._largest_idf_block()
         # Before the radio has started, the firmware cannot yet choose the second area's size.
         if not self._read_flag(_HAS_RADIO_AT):
             return 0
@@ -101,10 +121,17 @@ class EmulatedBoard(MeasuredChip):
         # least as large as the first area, which `__init__` has enlarged.
         return self._second_bytes
 
+    def _largest_idf_block(self) -> int:
+        if self._keeps_bluetooth or not self._lent_bytes:
+            return IDF_BYTES - self._lent_bytes
+        return _BLUETOOTH_BLOCK_BYTES + self._second_bytes - self._lent_bytes
+
     def _on_lent(self, size: int) -> None:
         """Note that the heap has taken `size` bytes from ESP-IDF, or returned them if negative."""
         self._lent_bytes += size
         # It is an overflow if the heap has to grow beyond its second area.
         if size > 0 and self._lent_bytes > self._second_bytes:
             self.overflows += 1
-        self.put(_IDF_FREE_AT, (IDF_BYTES - self._lent_bytes).to_bytes(4, "little"))
+        free_bytes = _idf_free_bytes(self._keeps_bluetooth) - self._lent_bytes
+        self.put(_IDF_FREE_AT, free_bytes.to_bytes(4, "little"))
+        self.put(_IDF_LARGEST_AT, self._largest_idf_block().to_bytes(4, "little"))

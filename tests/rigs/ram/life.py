@@ -96,6 +96,7 @@ class Case(NamedTuple):
             tests.rigs.downloads.libraries. Both apps are then frozen.
         prints: Text that `also_runs` must print, without ever blocking the node; or "".
         entities: The gateway's setting of that name, as in a cluster file.
+        keeps_bluetooth: Whether Bluetooth keeps its memory.
     """
 
     app_bytes: int
@@ -109,6 +110,7 @@ class Case(NamedTuple):
     also_runs: pathlib.Path | None = None
     prints: str = ""
     entities: dict | None = None
+    keeps_bluetooth: bool = True
 
     @property
     def uses_router(self) -> bool:
@@ -255,9 +257,13 @@ class _Life(Workload):
     def _new_chip(self) -> EmulatedBoard:
         # The time that the peers have already run does not count against the time limit.
         self._limit_us += self._boot_us
-        uses_router = self._case.uses_router
         return EmulatedBoard(
-            self._world.nodes[CHIP], uses_router, self._frozen, self._advance, self._from_chip
+            self._world.nodes[CHIP],
+            self._case.uses_router,
+            self._frozen,
+            self._advance,
+            self._from_chip,
+            self._case.keeps_bluetooth,
         )
 
     # Before the board boots.

@@ -6,10 +6,11 @@ import on_chip  # tests/rigs/chip/on_chip.py
 import uctypes
 from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 
-# The host (board.py) shares this struct. It sets `free` to the number of bytes that ESP-IDF
-# has left, and it reads `has_radio`.
+# The host (board.py) shares this struct. It sets the bytes that ESP-IDF has left, in all and in
+# its largest block, and it reads `has_radio`.
 memory = uctypes.struct(
-    on_chip.SHARED_AT + 16, {"free": uctypes.UINT32, "has_radio": 4 | uctypes.UINT32}
+    on_chip.SHARED_AT + 16,
+    {"free": uctypes.UINT32, "has_radio": 4 | uctypes.UINT32, "largest": 16 | uctypes.UINT32},
 )
 
 
@@ -126,7 +127,7 @@ def install() -> on_chip.Partition:
     put_files(disk, {"raftnow-config.json": on_chip.config})
     put_modules(on_chip.mac, on_chip.Partition(0), ESPNow, None)
     modules = sys.modules
-    modules["esp32"].idf_heap_info = lambda kind: [(0, memory.free, memory.free, 0)]
+    modules["esp32"].idf_heap_info = lambda kind: [(0, memory.free, memory.largest, 0)]
     modules["machine"].I2C = I2C
     modules["network"].WLAN = WLAN
     modules["select"] = Fake(poll=Poller, POLLIN=1, POLLOUT=4)

@@ -56,35 +56,49 @@ print(gc.mem_alloc() - before)
 
 _ORDINARY = functools.partial(Case, nodes=3, tasks=1, is_ordinary=True)
 
+
+def _budget_cases(budgets: chips.Budgets) -> dict[str, Case]:
+    """Return a case for each figure of `budgets`."""
+    cases = {
+        "ordinary": _ORDINARY(budgets.node.ordinary * 1024),
+        "ordinary_wifi": _ORDINARY(budgets.wifi.ordinary * 1024, app_wifi=True),
+        "ordinary_gateway": _ORDINARY(
+            budgets.gateway.ordinary * 1024, is_gateway=True, entities=_ENTITIES
+        ),
+        "node": Case(budgets.node.worst * 1024),
+        "wifi": Case(budgets.wifi.worst * 1024, app_wifi=True, tasks=chips.WIFI_TASKS),
+        "gateway": Case(
+            budgets.gateway.worst * 1024,
+            is_gateway=True,
+            tasks=chips.GATEWAY_TASKS,
+            # With eight, an old gateway is so busy publishing that its own writes time out.
+            peer_tasks=chips.GATEWAY_TASKS,
+            entities=_ENTITIES,
+        ),
+        # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
+        "large": Case(budgets.large_kb * 1024, nodes=15, pause_ms=1500),
+    }
+    if budgets is chips.WITH_BLUETOOTH:
+        return {f"{name}_bluetooth": case for name, case in cases.items()}
+    return {name: case._replace(keeps_bluetooth=False) for name, case in cases.items()}
+
+
 CASES = {
-    "ordinary": _ORDINARY(chips.APP_KB.ordinary * 1024),
-    "ordinary_wifi": _ORDINARY(chips.WIFI_APP_KB.ordinary * 1024, app_wifi=True),
-    "ordinary_gateway": _ORDINARY(
-        chips.GATEWAY_APP_KB.ordinary * 1024, is_gateway=True, entities=_ENTITIES
-    ),
-    "node": Case(chips.APP_KB.worst * 1024),
-    "wifi": Case(chips.WIFI_APP_KB.worst * 1024, app_wifi=True, tasks=chips.WIFI_TASKS),
-    "gateway": Case(
-        chips.GATEWAY_APP_KB.worst * 1024,
-        is_gateway=True,
-        tasks=chips.GATEWAY_TASKS,
-        # With eight, an old gateway is so busy publishing that its own writes time out.
-        peer_tasks=chips.GATEWAY_TASKS,
-        entities=_ENTITIES,
-    ),
-    # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
-    "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    # The last three apps run in an ordinary cluster. Under the worst-case load, the first would
-    # fragment the heap until the node finds no large enough block. The second would not fit.
+    **_budget_cases(chips.WITHOUT_BLUETOOTH),
+    **_budget_cases(chips.WITH_BLUETOOTH),
+    # The last three apps run in an ordinary cluster, with the smaller heap. Under the worst-case
+    # load, the first would fragment it until the node finds no large enough block. The second would
+    # not fit.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
     "web": _ORDINARY(0, app_wifi=True, also_runs=RESULTS.with_name("web_app.py")),
     "table": _ORDINARY(0, also_runs=TABLE_APP, prints="150000 parts in 300 bins"),
 }
-# The ways in which the gateway's app asks for too much. They are split over two runs, because each
-# failure doubles the delay before the app restarts.
+# The ways in which the gateway's app asks for too much, and in which case. They are split over
+# several runs, because each failure doubles the delay before the app restarts.
 _OVERLOADS = {
-    "overload": (("tasks", 32), ("tasks", 200), ("held", 1_000_000)),
-    "hoard": (("held", -1500), ("held", 25_000), ("leak", 3000)),
+    "overload": ("gateway_bluetooth", (("tasks", 32), ("tasks", 200), ("held", 1_000_000))),
+    "hoard_bluetooth": ("gateway_bluetooth", (("held", -1500), ("held", 25_000), ("leak", 3000))),
+    "hoard": ("gateway", (("held", -1500), ("held", 60_000), ("leak", 3000))),
 }
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
 # Must stay free, because a real board needs more than the emulator. An interrupt handler may run
@@ -121,9 +135,9 @@ _LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
 # An app in one of these cases cannot need so large a block, because its budget is smaller.
 _WORST_CASE_BLOCKS = {
     # In nine versions of the firmware, the largest block had 7.9 to 10.5 KB.
-    "node": chips.APP_KB.worst * 1024 + 16,
+    "node_bluetooth": chips.WITH_BLUETOOTH.node.worst * 1024 + 16,
     # In five runs with slightly different pauses, it had 6.3 to 8.1 KB.
-    "large": 2 * chips.LARGE_APP_KB * 1024 + 16,
+    "large_bluetooth": 2 * chips.WITH_BLUETOOTH.large_kb * 1024 + 16,
 }
 
 
@@ -201,7 +215,8 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
         if name == "link":
             return LinkCosts(lines.append).figures, lines
         if name in _OVERLOADS:
-            return Overload(CASES["gateway"], _OVERLOADS[name], lines.append).messages, lines
+            case, overloads = _OVERLOADS[name]
+            return Overload(CASES[case], overloads, lines.append).messages, lines
         if name == "sleep":
             life = DeepSleeper(_SLEEPER, lines.append)
             return {"spare_stack_bytes": life.spare_stack_bytes}, lines

@@ -47,6 +47,7 @@ OPTIONS = {
     "applied_log",
     "age_ms",
     "dns_port",
+    "bluetooth_memory",
 }
 
 
@@ -141,6 +142,7 @@ class VirtualBoards:
             is_c5: Whether it has the name and the few transmit buffers of an ESP32-C5.
             applied_log: A host file to which the board appends each command that it applies.
             age_ms: What the node's clock reads at each boot, as if it had been on for so long.
+            bluetooth_memory: Whether its image can release Bluetooth's memory, as an ESP32's can.
         """
         unknown = set(options) - OPTIONS
         if unknown:

@@ -16,11 +16,16 @@ from pathlib import Path
 from mpremote.romfs import VfsRomWriter
 
 from raftnow.client.running_demo import DemoError
+from raftnow.tools import build
 from raftnow.tools.image import partitions
 from raftnow.tools.image.partitions import PartitionEntry
 from tests.rigs.unix_port.interpreter import installed_micropython
 
 HERE = Path(__file__).resolve().parent
+# Stands in for the module of tools.image.bluetooth.
+_BLUETOOTH = "_bluetooth_memory.py"
+_BLUETOOTH_SOURCE = b"import esp32\nrelease, is_released = esp32._bluetooth_memory()"
+
 # The official images have this table on all chips. It begins as ours does, with NVS and PHY data.
 STOCK = (*partitions.RAFTNOW[:2], partitions.STOCK_APPLICATION)
 LAYOUTS = {"raft": partitions.RAFTNOW, "stock": STOCK}
@@ -43,6 +48,7 @@ def freeze(directory: Path, modules: dict[str, bytes]) -> Path:
     MicroPython runs the bytecode in place, without copying it to its heap. Boards with the same
     modules share one file in `directory`.
     """
+    modules = modules | {_BLUETOOTH: build.compiled(_BLUETOOTH, _BLUETOOTH_SOURCE)}
     writer = VfsRomWriter()
     _add_files(writer, sorted((path.split("/"), data) for path, data in modules.items()))
     image = writer.finalise()

@@ -130,8 +130,11 @@ class VirtualBoard:
         self._can_interrupt = False
         # True if the REPL is in raw mode. The mode survives a soft reset.
         self.is_raw = False
-        # The Wi-Fi state, which survives a soft reset.
+        # The state of Wi-Fi and of Bluetooth's memory, which survive a soft reset.
         self._wlan = None
+        self._is_released = False
+        # How far the chip's RTC is ahead of the clock, or None if it has not been set.
+        self._rtc_ahead_us: int | None = None
         self._cause = "power"
         self._watchdog_timeout_us = NEVER  # the watchdog's timeout
         # When the watchdog resets the board.
@@ -159,6 +162,7 @@ class VirtualBoard:
         rtc = self._directory / "rtc.bin"
         if cause == "power" or not rtc.exists():
             rtc.write_bytes(bytes(_RTC_BYTES))
+            self._rtc_ahead_us = None
         self.log.touch()
         if cause not in ("soft", "deepsleep"):
             self._choose_slot()
@@ -241,7 +245,9 @@ class VirtualBoard:
         if self.slot is not None:
             settings["running"] = f"ota_{self.slot}"
         if cause == "soft":
-            settings |= {"wlan": self._wlan, "raw": self.is_raw}
+            settings |= {"wlan": self._wlan, "raw": self.is_raw, "is_released": self._is_released}
+        if self._rtc_ahead_us is not None:
+            settings["rtc_us"] = self._clock.now_us + self._rtc_ahead_us
 
         path = self._directory / "settings.json"
         path.write_bytes(json_for_board(settings))
@@ -475,6 +481,9 @@ class VirtualBoard:
                 self.pins[message["pin"]] = message["level"]
             elif "reset" in message:
                 self._wlan = message.get("wlan")
+                self._is_released = message.get("is_released", False)
+                if "rtc_us" in message:
+                    self._rtc_ahead_us = message["rtc_us"] - self._clock.now_us
                 self._reset(message["reset"], message.get("asleep_ms", 0))
                 return
 

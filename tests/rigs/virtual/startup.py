@@ -114,6 +114,8 @@ def install(settings: dict) -> object:
     )
     _chip.partitions = [tuple(entry) for entry in settings["partitions"]]
     _chip.rtc = open(settings["rtc"], "r+b")
+    if "rtc_us" in settings:
+        _chip.rtc_time["offset_us"] = settings["rtc_us"] - _chip.ticks_us()
     _chip.router = open(settings["router"])
     mac = bytes(int(settings["mac"][i : i + 2], 16) for i in range(0, 12, 2))
     _chip.link = _chip.AirLink(settings["air_port"], mac)
@@ -149,10 +151,10 @@ def install(settings: dict) -> object:
 
     reserve_names()
     gc.collect()
-    # Allocate ballast until only _chip.HEAP bytes are free. The pieces are small, so they fill the
+    # Allocate ballast until only a chip's heap is free. The pieces are small, so they fill the
     # gaps between the fakes' objects and leave the free memory contiguous. Each piece has some
     # overhead, so a round allocates only half of the excess, to avoid overshooting.
-    while (count := (gc.mem_free() - _chip.HEAP) // (2 * _BALLAST_PIECE)) > 0:
+    while (count := (gc.mem_free() - _chip.host_heap_bytes()) // (2 * _BALLAST_PIECE)) > 0:
         for _ in range(count):
             # The nested tuples form a linked list, which keeps every piece alive.
             _chip.ballast = _chip.ballast, bytes(_BALLAST_PIECE)

@@ -117,7 +117,7 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     output = garden.preview()
     assert "warning: only shed, node 3 may vote" in output
     assert "writes pause" not in output
-    assert f"warning: an app may then hold only {chips.WIFI_APP_KB} on" in output
+    assert f"warning: an app may then hold only {chips.WITHOUT_BLUETOOTH.wifi} on" in output
 
     # With one of the three voters down, there is no majority while another one restarts.
     garden.kill(3)

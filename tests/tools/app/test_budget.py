@@ -19,7 +19,7 @@ ESP32 = chips.MODELS[chips.ESP32]
 APP_BUDGET_KB = ESP32.app_kb().ordinary
 GATEWAY_BUDGET_KB = ESP32.app_kb(may_be_gateway=True)
 # Both modules exceed the budget. Freezing helps only FONT, because frozen data takes no heap.
-FONT = f"DATA = b'{'x' * 1024 * APP_BUDGET_KB}'"
+FONT = f"DATA = b'{'x' * 800 * APP_BUDGET_KB}'"
 FUNCTIONS = "".join(f"def f{number}(): pass\n" for number in range(30 * APP_BUDGET_KB))
 
 
@@ -43,7 +43,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
     # After this edit, only font.py still matches its frozen copy.
     write(tmp_path, {"lamp.py": "import font\n" + MAIN + "    print(1)\n"})
 
-    lines = Footprint(tmp_path).describe_nodes(cluster, range(1, 6))
+    lines = Footprint(tmp_path).describe_nodes(cluster, dict.fromkeys(range(1, 6)))
 
     flashed_line, unflashed_line, warning, c6_line, gateway_line = lines
     assert flashed_line.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
@@ -61,10 +61,35 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
     assert f"{GATEWAY_BUDGET_KB} on an ESP32 that may be the gateway" in gateway_line
 
 
+@pytest.mark.parametrize(
+    "code, needs_bluetooth",
+    [
+        ("import bluetooth", True),
+        ("from ubluetooth import BLE", True),
+        ("def later():\n    import bluetooth as radio", True),
+        ("__import__('bluetooth')", True),
+        ("try:\n    import aioble.server\nexcept ImportError:\n    pass", True),
+        ("import beacon", True),
+        ("# import bluetooth\n'import bluetooth'\nprint('bluetooth is off')", False),
+    ],
+)
+def test_app_that_may_import_bluetooth_is_not_marked_and_has_the_smaller_budget(
+    tmp_path, monkeypatch, code, needs_bluetooth
+):
+    monkeypatch.setattr(Target, "is_near_limit", lambda *_: True)
+    write(tmp_path, {"lamp.py": f"{code}\n{MAIN}", "lib/beacon.py": "import bluetooth"})
+    budgets = chips.WITH_BLUETOOTH if needs_bluetooth else chips.WITHOUT_BLUETOOTH
+
+    estimate = Footprint(tmp_path).forecast()[0]
+
+    assert packing.load(tmp_path).bundle.startswith(b"lamp " if needs_bluetooth else b" lamp ")
+    assert f"an app may hold {budgets.node} on an ESP32" in estimate.text
+
+
 def test_heap_is_mentioned_only_near_the_limit(tmp_path):
     small = Footprint(write(tmp_path, {"lamp.py": MAIN}))
     # Pushed data takes 1.5 times its size.
-    data = "x" * int(0.9 * 1024 * chips.APP_KB.worst / 1.5)
+    data = "x" * int(0.9 * 1024 * ESP32.app_kb().worst / 1.5)
     large = Footprint(write(tmp_path, {"lamp.py": f"DATA = b'{data}'\n" + MAIN}))
 
     assert [*small.forecast(), *small.describe(Target())] == []
@@ -191,5 +216,5 @@ def test_flashed_example_fits_the_budget_of_a_plain_esp32(name, tmp_path):
     is_folder = name in libraries.EXAMPLES
     footprint = Footprint(libraries.copy_example(name, tmp_path) if is_folder else EXAMPLES / name)
 
-    assert footprint.flashed_bytes <= 1024 * chips.APP_KB.worst
-    assert footprint.flashed_bytes <= 1024 * chips.GATEWAY_APP_KB.ordinary
+    assert footprint.flashed_bytes <= 1024 * chips.WITH_BLUETOOTH.node.worst
+    assert footprint.flashed_bytes <= 1024 * chips.WITH_BLUETOOTH.gateway.ordinary

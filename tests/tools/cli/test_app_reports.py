@@ -121,7 +121,7 @@ def test_app_that_runs_out_of_memory_is_told_its_budget(cluster, monkeypatch):
     cluster.world.own_app = {"app": (MAIN + "    await cluster.set('x', 1)").encode()}
     cluster.sleep(5)
 
-    budget = f"an app may hold {chips.APP_KB} on an ESP32"
+    budget = f"an app may hold {chips.WITHOUT_BLUETOOTH.node} on an ESP32, but 21 KB"
     assert budget in output_of("app", on=cluster)
     assert budget in output_of("status", on=cluster, code=DEGRADED)
 

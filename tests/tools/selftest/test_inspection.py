@@ -8,7 +8,6 @@ import pytest
 from raftnow.client.connection.link import Link
 from raftnow.client.usb.port_record import Port
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.app import chips
 from raftnow.tools.flasher.hardware.serial import BoardError, CodeFailed, SerialBoard
 from raftnow.tools.rates import airtime_us
 from raftnow.tools.selftest import inspection
@@ -38,15 +37,20 @@ def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
         assert any(label.startswith(work) for label in labels)
 
 
-def test_heap_is_in_the_unit_of_the_model():
-    heap_bytes = 1000 * chips.MODELS[chips.ESP32].heap_kb
-    board = SimpleNamespace(run=lambda code: repr((heap_bytes - 50_000, 50_000, 0)))
+@pytest.mark.parametrize(
+    "heap_bytes, is_released, gain", [(121_000, False, "nothing"), (153_000, True, "32 KB more")]
+)
+def test_heap_and_its_gain_from_bluetooth_are_in_the_unit_of_the_model(
+    heap_bytes, is_released, gain
+):
+    memory = heap_bytes - 50_000, 50_000, is_released, [(0, 30_000, 20_000, 0)]
     found = inspection.Inspection()
 
-    inspection._measure_heap(board, found)
+    inspection._measure_heap(SimpleNamespace(run=lambda code: repr(memory)), found)
 
-    (heap,) = found.rows
+    heap, bluetooth = found.rows
     assert heap.value == f"{heap.model}, of which 50 KB are free"
+    assert bluetooth.value.startswith(gain)
 
 
 def test_failed_measurement_gives_only_the_type_of_its_exception():

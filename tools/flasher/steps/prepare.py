@@ -171,7 +171,9 @@ class Preparer:
         """Yield what the user should know about the heap and the app of a node."""
         if row.entry is None or row.entry.role != NODE or row.board.is_unread:
             return
-        target = Target.of(cluster, row.entry.id)
+        # An image of the user's own may be unable to release Bluetooth's memory.
+        is_custom = bool(self._file or row.entry.image)
+        target = Target.of(cluster, row.entry.id)._replace(keeps_bluetooth=is_custom)
         if chips.model(target.model).app_kb().ordinary == 0:
             if row.board.identity:  # Otherwise it may yet turn out to have PSRAM.
                 yield (
@@ -179,10 +181,12 @@ class Preparer:
                     " a node: use another chip"
                 )
             return
+        if self._footprint:
+            target = self._footprint.flashed_on(target)
         if warning := target.store_warning:
             yield WARNING + warning
         if self._footprint:
-            yield from self._footprint.describe(self._footprint.flashed_on(target))
+            yield from self._footprint.describe(target)
         elif not row.app and any(board.frozen for board in cluster.boards if board != row.entry):
             yield (
                 f"{WARNING}other nodes have a flashed app, which is not sent by radio, and this one"

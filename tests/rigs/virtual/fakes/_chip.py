@@ -17,21 +17,20 @@ import utime
 # left), both in bytes. The figures were measured with the official image.
 _GROWTH_STEPS = ((51_000, 98_304), (112_000, 41_000))
 _LEFT_AT_LAST = 100
+_BLUETOOTH_BYTES = 31_000  # what the last step gains from Bluetooth's memory
 _TIMERS = 4
 # Data takes about three times as much heap here as on a chip, because pointers are twice as wide
 # and a chip keeps some names in flash. For example, a node with 60 log entries needs 55,248 bytes
 # in the official MicroPython for the ESP32-C3, and 159,040 here.
 _HEAP_RATIO = 3
-# A heap of this size on the host is equivalent to MicroPython's heap on a chip.
-HEAP = 152 * 1024 * _HEAP_RATIO
+_HEAP_BYTES = 152 * 1024  # MicroPython's heap on a chip, once it has grown as far as it can
 
 settings = {}
 flash = None
 # Each partition is (type, subtype, address, size in bytes, label).
 partitions = []
 rtc = None
-# Has the key "offset_us" once the RTC has been set. A reset clears the dict, although a real chip
-# would keep its time.
+# Has the key "offset_us" once the RTC has been set. It stays set until the power fails.
 rtc_time = {}
 supervisor = None
 # An open file that holds the router's channel. Empty until the channel changes.
@@ -84,6 +83,9 @@ def end(reason: str, **details: object) -> None:
         import network
 
         details["wlan"] = network.state_for_soft_reset()
+        details["is_released"] = is_released()
+    if rtc_time:
+        details["rtc_us"] = rtc_time["offset_us"] + ticks_us()
     tell(dict(reset=reason, **details))
     while True:
         utime.sleep(1)
@@ -166,6 +168,23 @@ def _on_timer(activation: int) -> None:
         callback(timer)
 
 
+def is_released() -> bool:
+    """Return True if the firmware has released Bluetooth's memory since the last hard reset."""
+    return settings.get("is_released", False)
+
+
+def host_heap_bytes() -> int:
+    """Return the size of a heap on the host that is equivalent to this chip's."""
+    return _HEAP_RATIO * (
+        _HEAP_BYTES + (_BLUETOOTH_BYTES if settings.get("bluetooth_memory") else 0)
+    )
+
+
+def _growth_steps() -> tuple:
+    first, (capacity, left) = _GROWTH_STEPS
+    return (first, (capacity + _BLUETOOTH_BYTES, left)) if is_released() else _GROWTH_STEPS
+
+
 def memory_left() -> int:
     """Return how many bytes remain for Wi-Fi, once MicroPython has taken its heap from ESP-IDF.
 
@@ -178,7 +197,7 @@ def memory_left() -> int:
         gc.collect()
         in_use = heap_in_use()
     # Find the smallest heap that holds what is in use.
-    for capacity, left in _GROWTH_STEPS:
+    for capacity, left in _growth_steps():
         _heap_capacity = capacity
         if in_use <= capacity:
             return left
@@ -190,7 +209,7 @@ def heap_free() -> int:
 
     That is the free part of the heap, plus the memory that the heap could still take from ESP-IDF.
     """
-    capacity, left_before_third_area = _GROWTH_STEPS[-1]
+    capacity, left_before_third_area = _growth_steps()[-1]
     obtainable = max(0, memory_left() - in_frames)
     if heap_in_use() > capacity:
         # The heap has outgrown the last of _GROWTH_STEPS, and taken a third area from ESP-IDF.

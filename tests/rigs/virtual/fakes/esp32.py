@@ -44,6 +44,13 @@ def idf_heap_info(capabilities: int) -> list:
     return [(113840, left, left, left)]
 
 
+def _bluetooth_memory() -> tuple:
+    """Return `release` and `is_released`, for the frozen module of that name."""
+    if not _chip.settings.get("bluetooth_memory"):
+        raise ImportError
+    return lambda: _chip.settings.update(is_released=True), _chip.is_released
+
+
 def _ota() -> ota.Ota:
     return ota.Ota(_chip.flash, _chip.partitions)
 
