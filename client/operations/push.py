@@ -40,7 +40,6 @@ class Push:
     Attributes:
         holds: The nodes that have the complete app.
         unreachable: The voters that do not respond.
-        statuses: Each node's latest answer.
         problem: An error message if the transfer failed, otherwise empty.
     """
 
@@ -66,7 +65,7 @@ class Push:
         self._tries = 1
         self._readings: list[ReadRequest[AppStatus]] = []
         self._unsent_offsets: list[int] = []
-        self.statuses: dict[int, AppStatus] = {}
+        self._statuses: dict[int, AppStatus] = {}  # each node's latest answer
         self._rounds = 0
         self._due_ms = 0
 
@@ -96,13 +95,13 @@ class Push:
         failing, the older target must stay. The leader sees to this only if the app fails on its
         own node, so for a failure elsewhere the client goes back first.
         """
-        of_leader = self.statuses.get(leader or 0)
+        of_leader = self._statuses.get(leader or 0)
         if of_leader is None or of_leader.error or not of_leader.is_on_trial:
             return None
         current = of_leader.desired_app
         if self._number in (current, of_leader.before):
             return None
-        statuses = self.statuses.values()
+        statuses = self._statuses.values()
         is_failing = any(status.error for status in statuses if status.running_app == current)
         return of_leader.before if is_failing else None
 
@@ -133,7 +132,7 @@ class Push:
                 self._drop_unreachable_node(node)
                 continue
 
-            self.statuses[node] = status
+            self._statuses[node] = status
             if status.incoming_app == self._number:
                 any_node_knows_app = True
                 missing = status.missing

@@ -36,10 +36,14 @@ def send(link: Link, app: PackedApp, members: Mapping[int, int], what: str = "th
     return transfer
 
 
-def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
+def read_app_statuses(
+    link: Link, members: list[int], timeout_s: float = _ANSWER_S
+) -> dict[int, AppStatus | None]:
     """Return {id: the node's AppStatus, or None if it does not respond}."""
     readings = [
         link.client.read(node, link.now_ms(), STALE, queries.APP_STATUS) for node in members
     ]
-    link.run(lambda: all(reading.finished for reading in readings), _ANSWER_S)
+    link.run(lambda: all(reading.finished for reading in readings), timeout_s)
+    for reading in readings:
+        link.client.cancel(reading, link.now_ms())
     return {reading.node: reading.values for reading in readings}

@@ -40,7 +40,7 @@ class Budgets(NamedTuple):
 
 
 # A node takes Bluetooth's memory unless its app needs it (firmware.board.bluetooth_memory).
-WITHOUT_BLUETOOTH = Budgets(Heap(51, 36), Heap(50, 40), Heap(44, 38), large_kb=32)
+WITHOUT_BLUETOOTH = Budgets(Heap(51, 36), Heap(50, 36), Heap(44, 36), large_kb=32)
 WITH_BLUETOOTH = Budgets(Heap(21, 6), Heap(13, 3), Heap(7, 1), large_kb=2)
 # The worst case normally has eight tasks that write at once. With Bluetooth, a node that uses a
 # router has too little heap for eight, so its budgets are for fewer tasks.

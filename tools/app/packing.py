@@ -13,7 +13,8 @@ from raftnow.tools.app import files, modules, mpy, source
 
 SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # the size limit of a bundle, in bytes
 _DIGEST_DIGITS = 12
-_BLUETOOTH = re.compile(rb"(bluetooth|aioble(\.\w+)?)\0")  # In .mpy data, a zero ends each text.
+# In .mpy data, a zero ends each text. The length that precedes such a name is no letter or digit.
+_BLUETOOTH = re.compile(rb"\b(u?bluetooth|aioble(\.\w+)?)\0")
 
 
 class PackedApp(NamedTuple):

@@ -84,11 +84,16 @@ def find(image: Application) -> Call | None:
 
 def modules(call: Call) -> list[Module]:
     """Return `_bluetooth_memory`, and the guards that stand in front of the built-in module."""
-    memory = _module("_bluetooth_memory.py", _MEMORY, call)
+    memory, *guards = [
+        Module(path, build.compiled(path, source.encode()))
+        for path, source in sources(call).items()
+    ]
     memory.constants[memory.constants.index(_PLACEHOLDER)] = BuiltInFunction(call.function_at)
-    return [memory, _module("bluetooth.py", _GUARD, call), _module("ubluetooth.py", _GUARD, call)]
+    return [memory, *guards]
 
 
-def _module(path: str, template: str, call: Call) -> Module:
-    source = template.format(placeholder=_PLACEHOLDER, modes_at=call.modes_at, built_in=BUILT_IN)
-    return Module(path, build.compiled(path, source.encode()))
+def sources(call: Call) -> dict[str, str]:
+    """Return {path: source} of those modules."""
+    memory = _MEMORY.format(placeholder=_PLACEHOLDER, modes_at=call.modes_at)
+    guard = _GUARD.format(modes_at=call.modes_at, built_in=BUILT_IN)
+    return {"_bluetooth_memory.py": memory, "bluetooth.py": guard, "ubluetooth.py": guard}

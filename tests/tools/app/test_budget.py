@@ -70,7 +70,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
         ("__import__('bluetooth')", True),
         ("try:\n    import aioble.server\nexcept ImportError:\n    pass", True),
         ("import beacon", True),
-        ("# import bluetooth\n'import bluetooth'\nprint('bluetooth is off')", False),
+        ("# import bluetooth\n'import bluetooth'\nhas_bluetooth = 'bluetooth is off'", False),
     ],
 )
 def test_app_that_may_import_bluetooth_is_not_marked_and_has_the_smaller_budget(

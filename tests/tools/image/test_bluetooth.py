@@ -1,5 +1,8 @@
 """Finding the call that releases Bluetooth's memory. Whole chips run it: no test here can."""
 
+import sys
+from types import SimpleNamespace
+
 import pytest
 
 from raftnow.tools.image import bluetooth, images
@@ -36,6 +39,22 @@ def test_built_in_module_can_be_reached_only_through_the_guards():
     assert new_name != old_name
     assert new_module == old_module
     assert MODULE_NAMES in frozen
+
+
+@pytest.mark.parametrize("path", ["bluetooth.py", "ubluetooth.py"])
+def test_guard_passes_the_module_on_until_its_memory_is_released(path, monkeypatch):
+    call = bluetooth.Call(function_at=0, modes_at=0x3FFB0000)
+    words = {call.modes_at: 2}  # NimBLE's start has released only classic Bluetooth.
+    monkeypatch.setitem(sys.modules, "machine", SimpleNamespace(mem32=words))
+    monkeypatch.setitem(sys.modules, bluetooth.BUILT_IN, SimpleNamespace(BLE="the class"))
+    names = {}
+
+    exec(bluetooth.sources(call)[path], names)
+    words[call.modes_at] = 0
+
+    assert names["BLE"] == "the class"
+    with pytest.raises(ImportError, match="write 'import bluetooth'"):
+        exec(bluetooth.sources(call)[path], {})
 
 
 @pytest.mark.costly

@@ -172,10 +172,11 @@ class Preparer:
         if row.entry is None or row.entry.role != NODE or row.board.is_unread:
             return
         # An image of the user's own may be unable to release Bluetooth's memory.
-        is_custom = bool(self._file or row.entry.image)
+        identity = row.board.identity
+        is_custom = bool(self._file or row.entry.image or (identity and identity.is_own_build))
         target = Target.of(cluster, row.entry.id)._replace(keeps_bluetooth=is_custom)
         if chips.model(target.model).app_kb().ordinary == 0:
-            if row.board.identity:  # Otherwise it may yet turn out to have PSRAM.
+            if identity:  # Otherwise it may yet turn out to have PSRAM.
                 yield (
                     f"{WARNING}an {target.model} without PSRAM probably has too little memory for"
                     " a node: use another chip"
