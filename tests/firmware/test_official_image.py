@@ -333,11 +333,37 @@ from raftnow.firmware.board.stopper import has_heap_grown
 region[1] -= 110_000
 print(has_heap_grown())
 hoard = bytearray(100_000)
+region[1] -= 100_000
 print(has_heap_grown())
 """
     with OfficialInterpreter(with_firmware({"start.py": source}), 100_000) as python:
         python.offer_memory(largest_block=lambda: 150_000, on_change=lambda size: None)
         assert python.run("start").split() == ["False", "True"]
+
+
+def test_heap_is_measured_once_for_a_drivers_buffer_and_again_when_it_takes_bluetooths_memory():
+    """ESP-IDF's free bytes were seen on emulated chips: with a router, a UART, and a new area."""
+    source = b"""
+import sys
+region = [0, 40_900, 24_576, 0]
+class esp32:
+    HEAP_DATA = 4
+    idf_heap_info = lambda kind: [region]
+sys.modules["esp32"] = esp32
+from raftnow.firmware.board import supervisor
+supervisor.has_bluetooth_memory = True
+from raftnow.firmware.board import stopper
+measure = stopper._heap_size
+stopper._heap_size = lambda: print("measures") or measure()
+for region[1] in 17_000, 17_000, 40_900:
+    print(stopper.has_heap_grown())
+hoard = bytearray(100_000)
+region[1] = 16_328
+print(stopper.has_heap_grown())
+"""
+    with OfficialInterpreter(with_firmware({"start.py": source}), 100_000) as python:
+        python.offer_memory(largest_block=lambda: 150_000, on_change=lambda size: None)
+        assert python.run("start").split() == ["measures", *["False"] * 3, "measures", "True"]
 
 
 def test_asyncio_without_a_private_name_is_rejected_with_a_clear_error():
