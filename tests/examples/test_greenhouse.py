@@ -1,9 +1,13 @@
 """examples/greenhouse.py, with soil that its pump waters."""
 
+import re
+import tomllib
 from pathlib import Path
 
 import pytest
 
+from raftnow.client.config.home_assistant import expand
+from raftnow.firmware.home_assistant.entries import entry_of
 from raftnow.testing import Simulation
 
 APP = Path(__file__).parents[2] / "examples" / "greenhouse.py"
@@ -61,6 +65,49 @@ def test_pump_runs_in_pulses_until_the_driest_bed_is_wet(sim):
 
     sim.set("limit", 81)
     sim.run_until(lambda: pumping(sim), timeout=2)
+
+
+def test_pump_runs_only_in_the_hours_from_its_start_once_the_time_is_known(sim):
+    sim.set_time("2027-06-01 23:29:50")
+    sim.node("west").set_sensor(SOIL, DRY)
+    sim.set("start", "23:30")
+    assert stays_off(sim)
+
+    sim.run_until(lambda: pumping(sim) and sim.get("pumping") is True, timeout=5)
+    sim.set_time("2027-06-02 03:29:00")
+    sim.run_until(lambda: not pumping(sim) and sim.get("pumping") is False, timeout=1.5)
+    sim.run_until(lambda: pumping(sim), timeout=4)
+
+    sim.set_time("2027-06-02 03:30:00")
+    assert stays_off(sim)
+
+
+def test_app_creates_its_defaults_and_its_entities_cover_its_keys(sim):
+    keys = ["start", "hours", "limit", "pumping"]
+    sim.run_until(lambda: [sim.get(key) for key in keys] == ["06:00", 4, 40, False])
+
+    lines = re.findall(r"^    (entities\..*)", APP.read_text(), re.MULTILINE)
+    entities = expand(tomllib.loads("\n".join(lines))["entities"])
+
+    for key in *keys, "soil/east", "alert/tank":
+        assert "component" in entry_of(key, entities)
+
+
+@pytest.mark.parametrize(
+    "key, value", [("start", "6.30"), ("start", 630), ("start", "25:00"), ("limit", "high")]
+)
+def test_bad_setting_raises_an_alarm_and_its_default_applies(sim, key, value):
+    sim.set_time("2027-06-01 06:01:00")
+    sim.run_until(lambda: sim.get(key))
+    good = sim.get(key)
+
+    sim.set(key, value)
+    sim.run_until(lambda: sim.get("alert/settings") == f"{key} is not valid, so {good} applies")
+    sim.node("west").set_sensor(SOIL, DRY)
+    sim.run_until(lambda: pumping(sim), timeout=4)
+
+    sim.set(key, good)
+    sim.run_until(lambda: sim.get("alert/settings") is None)
 
 
 def test_standby_takes_the_pump_over_and_never_runs_it_at_the_same_time(sim):
