@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftnow.client.config.board_config import Declaration, without
 from raftnow.firmware.config import ConfigError
-from raftnow.firmware.home_assistant.entities import entry_of
+from raftnow.firmware.home_assistant.entries import HOUR_AND_MINUTE, entry_of, options_of
 from raftnow.firmware.home_assistant.mqtt import level
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import encode_key, is_decimal
@@ -76,7 +76,7 @@ _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None
 # topics.
 _HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 # Home Assistant sends a time with seconds, and reads one with or without them.
-_HOUR_AND_MINUTE = {"cmd_tpl": "{{(value|string)[:5]}}", "val_tpl": _OR_UNKNOWN}
+_HOUR_AND_MINUTE = {"cmd_tpl": HOUR_AND_MINUTE, "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 
 _OWN_OPTIONS = ("component", "exclude", "ttl")  # These are for the gateway, not for Home Assistant.
@@ -256,11 +256,7 @@ def _without_dropped(declared: Declaration) -> Declaration:
 def decode_entry(entry: EntityEntry) -> dict[str, Any]:
     """Undo `expand` for one entry: restore the cluster file's option names where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
-    options: dict[str, Any] = {}
-    if "options" in entry:
-        # The options are stored as a JSON object with a comma in place of its opening brace.
-        options = json.loads("{" + entry["options"].removeprefix(","))
-    named = {names.get(name, name): value for name, value in options.items()}
+    named = {names.get(name, name): value for name, value in options_of(entry).items()}
     own = {name: entry.get(name) for name in _OWN_OPTIONS if name in entry}
     return own | named
 

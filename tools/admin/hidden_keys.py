@@ -9,7 +9,7 @@ from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
 from raftnow.client.text.advice import command_line
-from raftnow.firmware.home_assistant.entities import entry_of
+from raftnow.firmware.home_assistant.entries import entry_of
 from raftnow.tools.admin import backup
 
 if TYPE_CHECKING:

@@ -124,6 +124,19 @@ def test_later_values_are_not_sent_back_to_the_gateway():
     assert testbed.broker.echoes == echoes
 
 
+def test_limits_hold_with_the_json_and_the_floats_of_a_board():
+    select = {"component": "select", "like": "", "options": ',"ops":["\\u00fc\\ud83c\\udf1e"]}'}
+    number = {"component": "number", "like": 0, "options": ',"max":0.1,"min":"-5"}'}
+    testbed = EntityTestbed({"scene": select, "level": number})
+    testbed.run(500)
+
+    assert testbed.command("scene", "\u00fc\U0001f31e").endswith("committed")
+    assert testbed.command("scene", "\u00fc").endswith("must be one of the options")
+    assert testbed.command("level", "0.1").endswith("committed")
+    assert testbed.command("level", "0.11").endswith("must be at most 0.1")
+    assert testbed.command("level", "-6").endswith("must be at least -5")
+
+
 def test_fan_is_found_by_a_speed_key_that_the_host_has_escaped():
     """MicroPython's JSON escapes differently, so this test runs there too."""
     options = ',"pct_cmd_t":"~/store/\\u00fc\\"\\ud83c\\udf00/set"}'

@@ -12,6 +12,7 @@ from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.config.home_assistant import expand
 from raftnow.client.paths import ROOT
 from raftnow.client.status import home_assistant
+from raftnow.firmware.home_assistant.commands import REUSED_ID_MAX
 from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.demo.home_assistant import HostNetwork
@@ -184,6 +185,26 @@ def test_failing_gateway_doubles_no_press_and_loses_no_waiting_command(building,
     with closing(trial):
         for _ in range(3):
             trial.play_round(fault)
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.repeated(daily_cases=1)
+def test_failing_gateway_applies_each_command_once_when_the_ids_are_high(building, fault):
+    building.start("demo", timing=Timing(), entities=expand(ENTITIES))
+    user = building.users["demo"]
+
+    def send(key, text):
+        user.request_write(key, text)
+        return REUSED_ID_MAX + 1
+
+    def let_the_broker_work():
+        time.sleep(0.001)
+        user.process()
+
+    with closing(MqttTrial(building.worlds["demo"], send, let_the_broker_work)) as trial:
+        trial.raise_ids()
+        for _ in range(2):
+            trial.play_harsh_round(fault)
 
 
 @pytest.mark.nightly

@@ -52,6 +52,10 @@ BUGS = {
         "Pin(4, Pin.OUT, value=0)",
     ),
     "test_pump_stops_within_half_a_second_of_a_dry_tank": ("sleep(0.1)", "sleep(0.6)"),
+    "test_door_moves_at_a_command_but_not_at_a_boot": (
+        "    reported = None\n    while",
+        "    reported = bool(contact.value()) or None\n    while",
+    ),
     "test_mailbox": (" or machine.wake_reason() == machine.EXT0_WAKE", ""),
     "test_lamp_is_on_from_sunset_in_berlin": ("horizon=-0.833", "horizon=0"),
     "test_clock_chip_sets_the_time": ("r - 6 * (r >> 4)", "r"),

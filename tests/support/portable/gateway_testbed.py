@@ -11,6 +11,7 @@ from tests.support.portable.testbed import Testbed
 
 ENTITIES = {"lamp": {"component": "switch", "like": False}, "*": {}}
 SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": ENTITIES}
+BUTTON = SETTINGS | {"entities": ENTITIES | {"door": {"component": "button", "like": False}}}
 
 
 # A packet type and some reason codes of MQTT 5.
@@ -130,6 +131,15 @@ class GatewayTestbed(Testbed):
 
     def request_write(self, key, text):
         self.broker.publish_qos_1("raftnow/demo/store/%s/set" % key, text)
+
+
+def record_writes(testbed: GatewayTestbed) -> list:
+    """Return a list that collects each command that the leader applies."""
+    commands = []
+    store = testbed.leader().driver.state_machine
+    apply = store.apply
+    store.apply = lambda command: commands.append(bytes(command)) or apply(command)
+    return commands
 
 
 def dns_answer(query: bytes, address: str) -> bytes:
