@@ -144,9 +144,11 @@ class Commands:
 
         # The next gateway repeats each command whose id is not recorded, and whose ack has not
         # reached the broker. Waiting for the acks limits that to one value. And a recorded command
-        # must never pass such a value, which would then be repeated after it.
+        # must never pass such a value, which would then be repeated after it. Nor may its id leave
+        # the earlier ones behind by more than _REPEATS_MAX.
         if done_id is not None and packet_id > REUSED_ID_MAX:
-            if self._way != _REPEATABLE or self._is_acknowledged(is_strict=True):
+            may_pass = self._way != _REPEATABLE and packet_id - done_id <= RECEIVE_MAXIMUM
+            if may_pass or self._is_acknowledged(is_strict=True):
                 self._propose(name, _RECORDED)
         elif self._is_acknowledged(is_strict=self._awaits_broker):
             self._propose(name, _REPEATABLE)

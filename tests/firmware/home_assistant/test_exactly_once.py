@@ -64,6 +64,17 @@ def test_presses_before_the_ids_wrap_are_not_repeated():
     assert writes == [PRESS] * 12
 
 
+def test_press_before_a_jump_of_the_ids_is_not_repeated():
+    testbed = new_testbed()
+    writes = record_writes(testbed)
+    testbed.request_write("door", "PRESS")
+    testbed.broker.last_id = 5000
+
+    fail_after(testbed, [("door", "PRESS")])
+
+    assert writes == [PRESS] * 2
+
+
 def test_id_from_a_session_that_the_broker_has_lost_is_not_taken_for_a_repeat():
     testbed = new_testbed()
     testbed.write_by_mqtt("lamp", "ON")
