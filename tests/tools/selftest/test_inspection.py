@@ -38,7 +38,7 @@ def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "heap_bytes, is_released, gain", [(121_000, False, "nothing"), (153_000, True, "32 KB more")]
+    "heap_bytes, is_released, gain", [(118_200, False, "nothing"), (149_500, True, "32 KB more")]
 )
 def test_heap_and_its_gain_from_bluetooth_are_in_the_unit_of_the_model(
     heap_bytes, is_released, gain
