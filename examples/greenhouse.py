@@ -45,7 +45,7 @@ WETTEST = 130
 MEASURES_S = 10
 WATER_S = 5
 SOAK_S = 30  # The water takes a while to reach the sensors.
-NO_MAJORITY = raftnow.Unavailable, raftnow.Indeterminate
+NOT_WRITTEN = raftnow.Unavailable, raftnow.Indeterminate, raftnow.Rejected
 
 
 async def measure(cluster):
@@ -57,7 +57,7 @@ async def measure(cluster):
         if DRIEST <= percent <= WETTEST:
             try:
                 await cluster.set("soil/" + cluster.node.name, percent, ttl=3 * MEASURES_S)
-            except NO_MAJORITY:
+            except NOT_WRITTEN:
                 pass
         await asyncio.sleep(MEASURES_S)
 
@@ -67,7 +67,7 @@ async def report(cluster, key, value):
     try:
         if await cluster.get(key, stale=True) != value:
             await cluster.update({key: value})
-    except NO_MAJORITY:
+    except NOT_WRITTEN:
         pass
 
 
@@ -90,7 +90,7 @@ async def read_settings(cluster):
         if await cluster.get(key, stale=True) is None:
             try:
                 await cluster.cas(key, None, default)
-            except NO_MAJORITY:
+            except NOT_WRITTEN:
                 pass
         settings[key] = parse(key, await cluster.get(key, default, stale=True))
         if settings[key] is None:

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftnow.client.config.board_config import Declaration, without
 from raftnow.firmware.config import ConfigError
-from raftnow.firmware.home_assistant.entries import HOUR_AND_MINUTE, entry_of, options_of
+from raftnow.firmware.home_assistant.entries import entry_of
 from raftnow.firmware.home_assistant.mqtt import level
+from raftnow.firmware.home_assistant.payloads import HOUR_AND_MINUTE, options_of
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import encode_key, is_decimal
 

@@ -12,25 +12,22 @@ acknowledges the press, waits until the broker has that, and only then writes it
 A slider sends faster than a cluster commits, so of its waiting values only the last is written.
 """
 
-from raftnow.firmware.home_assistant.entries import broken_limit, entry_of, options_of, users_of
-from raftnow.firmware.home_assistant.mqtt import RECEIVE_MAXIMUM, key_of
-from raftnow.firmware.home_assistant.writer import LATE_MS, RETRY_MS
-from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES
-from raftnow.firmware.store.kvstore import update_command
+from raftnow.firmware import load, unload
+from raftnow.firmware.home_assistant.entries import entry_of
+from raftnow.firmware.home_assistant.mqtt import LATE_MS, RECEIVE_MAXIMUM, RETRY_MS, key_of
+from raftnow.firmware.store.encoding import KEY_MAX_BYTES
 from raftnow.firmware.store.results import RESULT_TEXTS
-from raftnow.firmware.store.text import parse_text
 from raftnow.raft.wire import message as codes
 from raftnow.raft.wire.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from typing import Any
 
     from raftnow.firmware.config.gateway import EntityEntry
     from raftnow.firmware.home_assistant.mqtt import MqttClient
+    from raftnow.firmware.home_assistant.payloads import EntityOf
     from raftnow.firmware.home_assistant.writer import GatewayWriter
-    from raftnow.firmware.interfaces import Value
 
 STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
 # Mosquitto and EMQX count their packet ids upwards, but HiveMQ takes the lowest one that is free.
@@ -59,6 +56,7 @@ _RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _TEXT = const(1)
 _PACKET_ID = const(2)
 _ARRIVAL_MS = const(3)
+_DUE_MS = const(4)
 
 # The ways to write a command.
 _RECORDED = const(0)
@@ -72,13 +70,14 @@ class Commands:
     Args:
         writer: The gateway's writer.
         client: The connection.
-        result_topic: Where the result of each command is published.
+        base: The beginning of the cluster's topics.
         entities: The entries of the gateway's settings.
-        entity_of: Returns (section, component, value) of a key, as Home Assistant shows it.
+        entity_of: Tells how Home Assistant shows a key.
 
     Attributes:
-        queue: [key, text, packet id, arrival time, DUP flag] of each unfinished command. The text
-            is None if it is invalid. The id is 0 if the broker expects no acknowledgement.
+        queue: [key, text, packet id, arrival time, time of the next try, DUP flag] of each
+            unfinished command. The text is None if it is invalid. The id is 0 with QoS 0.
+        is_awaited: The sender of a probe sets this. It is True until any command arrives.
         has_skipped: True once a command was left to the broker. Only a new connection brings it.
     """
 
@@ -86,29 +85,36 @@ class Commands:
         self,
         writer: "GatewayWriter",
         client: "MqttClient",
-        result_topic: str,
+        base: str,
         entities: "dict[str, EntityEntry]",
-        entity_of: "Callable[[str], tuple[object, str | None, object]]",
+        entity_of: "EntityOf",
     ) -> None:
         self.queue: list[list[Any]] = []
+        self.is_awaited = False
         self.has_skipped = False
         self._writer = writer
         self._client = client
-        self._result_topic = result_topic
+        self._base = base
         self._entities = entities
         self._entity_of = entity_of
         # How many commands at the head of the queue the write in flight stands for, or 0.
         self._proposed = 0
         self._way = _RECORDED  # of the last write
         self._awaits_broker = False  # True while the first command must not pass a pending ack
-        self._retry_ms = 0  # when to retry the first command
+        # The last packet id that earlier connections have done, or None before the first command.
+        self._earlier_id: int | None = None
 
     def can_receive(self) -> bool:
         """Return True if the queue has space, or its first command waits for the broker."""
         return len(self.queue) < (_OVERFLOW_MAX if self._awaits_broker else _QUEUE_MAX)
 
+    def needs_new_connection(self) -> bool:
+        """Return True once the broker has all acks, and only commands that were skipped remain."""
+        return self.has_skipped and not self.queue and self._client.is_flushed()
+
     def add(self, name: str, text: str | None, packet_id: int, is_dup: bool, now_ms: int) -> None:
         """Queue a command for the escaped key `name`, even if it is invalid."""
+        self.is_awaited = False
         if len(name) > _LEVEL_MAX:
             # No key is that long. Keep only enough of the name to report the error.
             name = name[:_ECHOED_MAX]
@@ -117,7 +123,7 @@ class Commands:
         if packet_id and (self.has_skipped or unacknowledged >= _UNACKNOWLEDGED_MAX):
             self.has_skipped = True  # No later command may overtake it.
         else:
-            self.queue.append([name, text, packet_id, now_ms, is_dup])
+            self.queue.append([name, text, packet_id, now_ms, now_ms, is_dup])
 
     def advance(self, now_ms: int) -> None:
         """Finish the write in flight, and begin the next. The queue must not be empty."""
@@ -128,27 +134,32 @@ class Commands:
             return
         if self._proposed:
             self._on_result(writer.result, now_ms)
-        if self.queue and now_ms >= self._retry_ms:
+        if self.queue and now_ms >= self.queue[0][_DUE_MS]:
             self._begin()
 
     def _begin(self) -> None:
         """Skip the first command, or propose it once the broker has the acks that it must have."""
-        name, _, packet_id, _, is_dup = self.queue[0]
+        name, _, packet_id, _, _, is_dup = self.queue[0]
         done_id = self._writer.done_id()
+        if self._earlier_id is None:
+            self._earlier_id = done_id or 0
         if done_id is not None and 0 < packet_id <= done_id:
-            if is_dup and packet_id > max(REUSED_ID_MAX, done_id - _REPEATS_MAX):
+            if not is_dup or packet_id <= max(REUSED_ID_MAX, done_id - _REPEATS_MAX):
+                if self._is_acknowledged(is_strict=True):
+                    self._earlier_id = 0
+                    self._writer.forget_ids()
+                return
+            if packet_id <= self._earlier_id:
                 self._finish("skipped, because the broker has repeated it")
-            elif self._is_acknowledged(is_strict=True):
-                self._writer.forget_ids()
-            return
+                return
+            done_id = None  # NanoMQ redelivers late, so later commands have passed this one.
 
         # The next gateway repeats each command whose id is not recorded, and whose ack has not
-        # reached the broker. Waiting for the acks limits that to one value. And a recorded command
-        # must never pass such a value, which would then be repeated after it. Nor may its id leave
-        # the earlier ones behind by more than _REPEATS_MAX.
+        # reached the broker. Waiting for the acks limits that to one value. A recorded command need
+        # not wait if its id closely follows the last recorded one. Otherwise it could pass such a
+        # value, or leave earlier ids behind by more than _REPEATS_MAX.
         if done_id is not None and packet_id > REUSED_ID_MAX:
-            may_pass = self._way != _REPEATABLE and packet_id - done_id <= RECEIVE_MAXIMUM
-            if may_pass or self._is_acknowledged(is_strict=True):
+            if packet_id - done_id <= RECEIVE_MAXIMUM or self._is_acknowledged(is_strict=True):
                 self._propose(name, _RECORDED)
         elif self._is_acknowledged(is_strict=self._awaits_broker):
             self._propose(name, _REPEATABLE)
@@ -163,18 +174,29 @@ class Commands:
 
     def _propose(self, name: str, way: int) -> None:
         """Propose the first command or one that supersedes it, or report an error."""
+        if not name:
+            self._finish("")  # It is a probe.
+            return
+        load("home_assistant.payloads")
+        from raftnow.firmware.home_assistant.payloads import parse_payload
+
+        unload("home_assistant.payloads")
+        context = self._writer.replica, self._entities, self._entity_of
         queue = self.queue
         packet_id = queue[0][_PACKET_ID]
         count = 1
         while count < len(queue) and queue[count][0] == name:
-            if (packet_id > REUSED_ID_MAX) != (queue[count][_PACKET_ID] > REUSED_ID_MAX):
-                break  # That one is written in another way.
+            other_id = queue[count][_PACKET_ID]
+            if way == _RECORDED and not 0 < other_id - packet_id <= RECEIVE_MAXIMUM:
+                break
+            if packet_id <= REUSED_ID_MAX < other_id:
+                break  # That id can be recorded.
             count += 1
 
         # Find the last valid one of the consecutive commands for this key.
         while True:
             try:
-                command, is_slider = self._parse(name, queue[count - 1][_TEXT])
+                command, is_slider = parse_payload(*context, name, queue[count - 1][_TEXT])
                 if is_slider or count == 1:
                     break
                 count = 1  # Each value counts.
@@ -210,72 +232,19 @@ class Commands:
             last[_PACKET_ID] = 0
             self._awaits_broker = True
         elif result in _RETRYABLE and not may_double and now_ms < last[_ARRIVAL_MS] + LATE_MS:
-            self._retry_ms = now_ms + RETRY_MS
+            self.queue[0][_DUE_MS] = now_ms + RETRY_MS
         elif result not in (codes.FENCED, codes.NO_SESSION):
             # With those two, an earlier gateway has taken the number, or the session was evicted.
             for _ in range(count - 1):
                 self._finish("superseded")
             self._finish(RESULT_TEXTS[result])
 
-    def _parse(self, name: str, text: str | None) -> tuple[bytes, bool]:
-        """Return (the store's command that sets a key to `text`, whether the key is a slider).
-
-        `name` is the key, escaped. Raises ValueError with a message for the user.
-        """
-        if text is None:  # The key or the value is too long, or not UTF-8.
-            template = "a key has at most %d bytes, and a value %d, in UTF-8"
-            raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
-        key = key_of(name)
-        entry = entry_of(key, self._entities)
-        current = self._example(key)
-        if "exclude" in entry:
-            raise ValueError("the key has no entry in cluster.toml, or is excluded")
-        # An entry has "like" if some entity sets the key, even if the key's own entity does not.
-        component = self._entity_of(key)[1] or entry.get("component")
-        is_sensor = component in ("", "sensor", "binary_sensor") or "cmd_t" in entry.get("omit", "")
-        if is_sensor and "like" not in entry:
-            raise ValueError("the key is a read-only sensor: cluster.toml makes it no control")
-        if not text and not isinstance(current, str):
-            raise ValueError("the value is empty")
-        changes = {key: parse_text(text, current)}
-
-        # Several entities may set one key. It takes what any of them allows.
-        problems = []
-        if not is_sensor:
-            kind = component or ("text" if type(changes[key]) in (str, bytes) else "number")
-            problems.append(broken_limit(kind, options_of(entry), text))
-        for user, option, options in users_of(key, self._entities):
-            problems.append(broken_limit(option, options, text))
-            if option == "pct_cmd_t":
-                # Home Assistant sends only a fan's speed. For 0 %, that is one below the lowest.
-                is_on = float(text) > float(options.get("speed_range_min", 1)) - 1
-                payload = options.get("pl_on", "ON") if is_on else options.get("pl_off", "OFF")
-                changes[user] = parse_text(str(payload), self._example(user))
-                if not is_on:
-                    changes.pop(key, None)  # A later "on" resumes at the last speed.
-        if problems and all(problems):
-            raise ValueError(problems[0])
-
-        command = update_command(changes)
-        if "ttl" in entry:
-            from raftnow.firmware.services.expiry import Expiry
-
-            command = self._writer.replica.find_or_add(Expiry).expiring(command, entry["ttl"])
-        # A number without a component is a part of another entity, such as a light's brightness.
-        is_slider = type(current) in (int, float) and entry.get("component", "") in ("", "number")
-        return command, is_slider
-
-    def _example(self, key: str) -> "Value | None":
-        """Return a value of the type that `key` must keep: its own, or its entry's "like"."""
-        value = self._writer.replica.state_machine.get(key)
-        return entry_of(key, self._entities).get("like") if value is None else value
-
     def _finish(self, result: str) -> None:
         """Dequeue the first command, publish its `result`, and acknowledge it to the broker."""
-        name, text, packet_id, _, _ = self.queue.pop(0)
+        name, text, packet_id, _, _, _ = self.queue.pop(0)
         if name:  # A probe has no result.
             echoed = "..." if text is None else text[:_ECHOED_MAX]
             result = "%s to %s: %s" % (name, echoed, result)
-            self._client.publish(self._result_topic, result[:STATE_MAX], retain=False)
+            self._client.publish(self._base + "result", result[:STATE_MAX], retain=False)
         if packet_id:  # The broker waits for an acknowledgement.
             self._client.acknowledge(packet_id)

@@ -10,6 +10,7 @@ order of their ids: each raises the sequence number to the id of the next, and t
 _PACKET_IDS.
 """
 
+from raftnow.firmware.home_assistant.mqtt import LATE_MS, RETRY_MS
 from raftnow.firmware.node.metadata import GATEWAY
 from raftnow.raft.state.sessions import commands_entry, metadata_fence
 from raftnow.raft.wire import message as codes
@@ -22,9 +23,6 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.node.replica import Replica
 
-# A command is not sent again after this long, because a late effect would surprise the user.
-LATE_MS = const(10_000)
-RETRY_MS = const(100)
 _SESSION = const(b"\0\0\0gateways")  # its client name. No node and no host has the id 0.
 _PACKET_IDS = const(1 << 16)
 # Beyond this sequence number, the session is used up. No id is recorded until it has been evicted.
@@ -56,22 +54,22 @@ class GatewayWriter:
 
         Call this repeatedly. `nodes` may be the gateway, or all nodes if it is empty.
         """
-        if self._is_confirmed:
-            return
         raft = self.replica.raft
         session, turn = raft.sessions.progress(_SESSION)
-        self._is_confirmed = turn >= _PACKET_IDS
-        if not session:
-            if is_active:
-                self.replica.submit(codes.OPEN_SESSION, _SESSION)
-        elif not self._is_confirmed:
+        if turn >= _PACKET_IDS:
+            self._is_confirmed = True
+        elif session:
             waiting = [_PACKET_IDS]
             for node in map(codes.id_of, raft.configuration.voters + raft.configuration.learners):
                 if node >= turn and node != raft.id and (not nodes or node in nodes):
                     waiting.append(node)
-            if min(waiting) > max(turn, raft.id):
-                data = commands_entry(session, min(waiting), 0, b"", fence=_NEVER)
+            # A node that remembers the confirmation of an evicted session can speak for all.
+            turn_after = _PACKET_IDS if self._is_confirmed else min(waiting)
+            if turn_after > max(turn, raft.id):
+                data = commands_entry(session, turn_after, 0, b"", fence=_NEVER)
                 self.replica.submit(codes.SESSION_COMMAND, data)
+        elif is_active and not self._is_confirmed:
+            self.replica.submit(codes.OPEN_SESSION, _SESSION)
 
     def done_id(self) -> int | None:
         """Return the packet id up to which the commands are done, or None if none can be recorded.
@@ -105,6 +103,7 @@ class GatewayWriter:
         """Record that no command is done, because the broker's ids have begun again."""
         self._sending = self._send(b"", 0, _NEVER)
         self.result = None
+        self.poll()  # Its deadline counts from now, even if the connection ends first.
 
     def check_quorum(self) -> None:
         """Find out whether a write could commit now. `result` tells, as after `write`."""

@@ -9,11 +9,12 @@ from raftnow.raft.wire.message import FORWARD, OPEN_SESSION, SESSION_COMMAND
 from tests.support.portable.gateway_testbed import BUTTON, GatewayTestbed, record_writes
 
 PRESS = set_command("door", True)
+QOS_1_AND_DUP = 0x0A
 
 
 def new_testbed(last_id=100, nodes=3, **settings):
     testbed = GatewayTestbed(nodes, gateway=BUTTON, **settings)
-    testbed.run(1000)
+    testbed.run(1000 * (nodes + 3))  # The nodes confirm the session.
     testbed.broker.last_id = last_id
     return testbed
 
@@ -65,14 +66,31 @@ def test_presses_before_the_ids_wrap_are_not_repeated():
 
 
 def test_press_before_a_jump_of_the_ids_is_not_repeated():
+    for before in [], [("dim", "1")]:
+        testbed = new_testbed()
+        testbed.write_by_mqtt("dim", "0")
+        testbed.run(100)
+        writes = record_writes(testbed)
+        for key, text in [("door", "PRESS")] + before:
+            testbed.request_write(key, text)
+        testbed.broker.last_id = 5000
+
+        fail_after(testbed, [("dim", "2")])
+
+        assert writes.count(PRESS) == 1
+
+
+def test_command_that_the_broker_redelivers_after_later_ones_is_not_skipped():
     testbed = new_testbed()
-    writes = record_writes(testbed)
-    testbed.request_write("door", "PRESS")
-    testbed.broker.last_id = 5000
+    testbed.write_by_mqtt("note", "first")
+    testbed.broker.last_id += 1
+    late_id = testbed.broker.last_id
+    testbed.write_by_mqtt("note", "last")
 
-    fail_after(testbed, [("door", "PRESS")])
+    testbed.broker.connection.deliver(QOS_1_AND_DUP, late_id, "raftnow/demo/store/lamp/set", "ON")
+    testbed.run(500)
 
-    assert writes == [PRESS] * 2
+    assert testbed.leader().values == {"note": "last", "lamp": True}
 
 
 def test_id_from_a_session_that_the_broker_has_lost_is_not_taken_for_a_repeat():
@@ -158,16 +176,21 @@ def test_command_is_written_although_a_fenced_copy_has_taken_its_number():
 
 
 def test_evicted_session_is_opened_again_although_a_node_is_off():
-    testbed = new_testbed(nodes=5)
-    testbed.kill(testbed.follower_except(testbed.gateway_id()))
-    for number in range(SESSIONS_MAX):
-        testbed.at_leader(lambda raft: raft.propose(client_name(200, 1, number), OPEN_SESSION))  # noqa: B023
-        testbed.run(20)
-    writes = record_writes(testbed)
+    for has_restarted in False, True:
+        testbed = new_testbed(nodes=5)
+        gateway = testbed.gateway_id()
+        testbed.kill(testbed.follower_except(gateway))
+        for number in range(SESSIONS_MAX):
+            testbed.leader().driver.replica.submit(OPEN_SESSION, client_name(200, 1, number))
+            testbed.run(20)
+        if has_restarted:
+            testbed[gateway].driver.replica.find(Gateway).writer._is_confirmed = False
+            testbed.run(4000)
+        writes = record_writes(testbed)
 
-    fail_after(testbed, [("lamp", "ON")])
+        fail_after(testbed, [("lamp", "ON")])
 
-    assert writes == [set_command("lamp", True)]
+        assert writes == [set_command("lamp", True)]
 
 
 class MixedTestbed(GatewayTestbed):
@@ -186,7 +209,7 @@ class MixedTestbed(GatewayTestbed):
 def test_no_press_is_written_before_its_ack_while_a_node_has_earlier_firmware():
     for MixedTestbed.old in 1, 2, 3:
         testbed = MixedTestbed(gateway=BUTTON)
-        testbed.run(2000)
+        testbed.run(6000)
         testbed.broker.last_id = 100
         writes = record_writes(testbed)
         testbed.broker.connection.is_stalled = True

@@ -43,6 +43,7 @@ def evict_sessions(world, random):
 @pytest.mark.parametrize("seed", range(20))
 def test_failing_gateway_doubles_no_press_and_loses_no_waiting_command(seed):
     _, _, trial = new_trial(seed, reuses_ids=seed % 2 == 1)
+    trial.await_confirmation()
 
     for fault in FAULTS * 2:
         trial.play_round(fault)
