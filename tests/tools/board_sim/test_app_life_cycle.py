@@ -216,6 +216,17 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     gc.collect()
 
 
+def test_heap_that_is_full_before_the_app_starts_stops_only_the_app(monkeypatch):
+    monkeypatch.setattr(SimulatedPlatform, "free_memory", lambda platform: -1)
+    monkeypatch.setattr(SimulatedPlatform, "is_heap_full", lambda platform: True)
+
+    world, output = world_running("async def main(cluster):\n    await cluster.set('x', 1)")
+
+    assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
+    assert "ran out of memory and was stopped" in app_statuses(world)[0].error
+    assert boots(world) == [1]
+
+
 @pytest.mark.parametrize(
     "handler, report, boot_count",
     [
