@@ -223,18 +223,13 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
         assert pair.peers.drop_reason(pair.message_at(120), now_ms=120 + held_ms) == "unverified"
 
 
-def test_clock_drift_of_two_percent_never_drops_two_frames_in_a_row():
+def test_clock_drift_of_two_percent_drops_no_frame():
     for percent in (-2, 2):
         pair = Pair()
         pair.peers.drop_reason(pair.hello(sent_ms=1, echoed_ms=1), now_ms=1)
-        drops_in_a_row = 0
         for now_ms in range(BEAT_MS, 60_000, BEAT_MS):
             sent_ms = now_ms + now_ms * percent // 100
-            if pair.peers.drop_reason(pair.message_at(sent_ms), now_ms):
-                drops_in_a_row += 1
-            else:
-                drops_in_a_row = 0
-            assert drops_in_a_row <= 1
+            assert pair.peers.drop_reason(pair.message_at(sent_ms), now_ms) is None
             if pair.peers.due_ms is not None:
                 # Node 1 sends the Hello that is due, and node 2 echoes it 5 ms later.
                 pair.peers.fill(make_message(HELLO, src=1), now_ms)
