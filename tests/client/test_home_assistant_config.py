@@ -66,8 +66,8 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
     unchecked = set(configured)
     for name, config in discovery_messages(testbed).items():
         component = name.split("/")[0]
-        # `decode_entry` expands the abbreviated names. It takes JSON without the opening brace.
-        options = decode_entry({"options": json.dumps(config)[1:]})
+        # `decode_entry` expands the abbreviated names. An entry has a comma for the opening brace.
+        options = decode_entry({"options": "," + json.dumps(config)[1:]})
         assert all(options[option] == ["mine"] for option in COMPONENTS[component].options.split())
         # No value may end in "~", because Home Assistant would replace that with the base topic.
         assert not [value for value in config.values() if str(value).endswith("~")]

@@ -140,7 +140,7 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     (tmp_path / "house.py").write_text("import rooms\nfrom raftnow import Cluster\n" + MAIN)
     app = load(tmp_path)
     assert app.name == "house.py"
-    assert app.bundle.startswith(b"house ")
+    assert app.bundle.split()[0] == b"house"
     assert app == load(tmp_path), "bundling is deterministic"
 
 
