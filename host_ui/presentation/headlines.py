@@ -4,7 +4,6 @@ from collections.abc import Collection
 
 from raftnow.client.observer.state.elections import is_vote_split
 from raftnow.client.observer.state.node_state import NodeState
-from raftnow.client.status.app_status import is_rolled_back
 from raftnow.client.text.node_names import node_names
 from raftnow.host_ui.presentation.cards import CAMPAIGNS, GONE, Cards
 from raftnow.host_ui.presentation.display_options import DisplayOptions
@@ -112,10 +111,11 @@ class Headlines:
             return "no majority: nothing can be committed", "bad"
         if model.progress.is_stuck_since(since_ms):
             return f"entry {model.progress.commit_index + 1} is stuck", "bad"
-        errors = {n: model.nodes[n].app_error for n in self._cards.by_id if self._cards.is_up(n)}
-        if failing := [n for n, error in errors.items() if error and not is_rolled_back(error)]:
+        up = [model.nodes[n] for n in self._cards.by_id if self._cards.is_up(n)]
+        apps = {node.node_id: node.app_status for node in up if node.app_error}
+        if failing := [n for n, app in apps.items() if not (app and app.is_rolled_back)]:
             return f"the app fails on {node_names(failing, 0, model.names())}", "bad"
-        if any(errors.values()):
+        if apps:
             return "a pushed app was rolled back", "bad"
 
         # No fault is known, but green needs evidence.

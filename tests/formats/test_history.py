@@ -12,10 +12,9 @@ import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.tools.admin.history import database, queries, retention
-from raftnow.tools.admin.monitor.keys import Keys
-from raftnow.tools.admin.monitor.messenger import Messenger
-from raftnow.tools.admin.monitor.observations import Notice, Observation
-from raftnow.tools.admin.monitor.outbox import Outbox
+from raftnow.tools.admin.history.queries import Subject
+from raftnow.tools.admin.monitor.messages.keys import Keys
+from raftnow.tools.admin.monitor.messages.main import Messages, Recipient
 from tests.formats import SAMPLES
 from tests.support.cli import output_of
 
@@ -41,7 +40,7 @@ def test_history_opens(path):
         period = START_MS, START_MS + 61_000
         rows = [*queries.values(sql, ["*"], *period), *queries.events(sql, *period)]
 
-    assert [(at_ms - START_MS, *rest) for at_ms, *rest in rows] == [
+    assert [(at_ms - START_MS, *rest) for at_ms, *rest, _ in rows] == [
         (0, "value", "count", 7),
         (0, "value", "häus/t", 21.5),
         (0, "value", "mode", "=1+1"),
@@ -77,7 +76,6 @@ def test_monitor_remembers_the_cluster_and_how_many_days_to_keep(monitors_file):
         "boot/2": "652374452/1/7497304",
         "boot/3": "652374452/1/1075988",
         "crashes/3": "cbd9b705",
-        "app/3": "",
         "lock/pump": 2,
         "node/1": "gone",
         "health": "degraded reachable spare_voter",
@@ -85,24 +83,30 @@ def test_monitor_remembers_the_cluster_and_how_many_days_to_keep(monitors_file):
     assert retention.days_to_keep(monitors_file, None, Mock(), Mock()) == 900
 
 
-def test_waiting_messages_are_sent_with_their_dates_and_only_news_follow(monitors_file):
-    service = Mock(characters_max=1000)
-    outbox = Outbox(service, "garden", UTC, say=Mock())
-    messenger = Messenger(outbox, Keys(["alert/*"], []), monitors_file)
+def test_waiting_messages_are_sent_with_their_dates(monitors_file):
+    service = Mock(characters_max=1000, failure_to_send=Mock(return_value=""))
+    recipient = Recipient(service, "garden", UTC)
+    messages = Messages(recipient, Keys(["alert/*"], []), monitors_file, Mock())
 
-    messenger.see_values({"alert/tank": "dry ü"})
-    for node in 1, 2:
-        back = Notice("", f"node {node} is back")
-        messenger.see([Observation(f"node/{node}", "", notice=back)])
-    outbox.send_if_due()
+    messages.see_values({})
+    messages.send_if_due()
 
-    (text,) = service.send.call_args.args
+    (text,) = service.failure_to_send.call_args.args
     assert text.splitlines() == [
         'garden (Tue 20 Jan 17:36): alert/tank = "dry ü"',
         'garden (Tue 20 Jan 17:36): pump_a is unreachable. pump_b has the lock "pump"',
-        "garden: the monitor has started",
-        "garden: node 1 is back",
+        "garden: over: dry ü",
     ]
+
+
+def test_events_without_subjects_get_them_from_their_words(monitors_file):
+    monitors_file.event(monitors_file.end_ms, "lock", "other words", Subject("lock/pump", ""))
+    monitors_file.commit()
+
+    with closing(database.connect(monitors_file.path)) as sql:
+        locks = [row.subject for row in queries.events(sql, 0, 1 << 60) if row.kind == "lock"]
+
+    assert locks[-2:] == [("lock/pump", "pump_b", "pump_b"), ("lock/pump", "", "")]
 
 
 @pytest.mark.parametrize("command", ["monitor", "history"])

@@ -4,14 +4,11 @@ import contextlib
 import json
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from unittest.mock import patch
 
-from raftnow.tools.admin.monitor.apprise_service import AppriseService
-from raftnow.tools.admin.monitor.keys import Keys
-from raftnow.tools.admin.monitor.messenger import Messenger
-from raftnow.tools.admin.monitor.outbox import Outbox
+from raftnow.tools.admin.monitor.messages.apprise_service import AppriseService
+from raftnow.tools.admin.monitor.messages.keys import Keys
+from raftnow.tools.admin.monitor.messages.main import Messages, Recipient
 from tests.support.harness.waiting import wait_until
 
 STARTED = "garden: the monitor has started"
@@ -24,12 +21,13 @@ class Phone(HTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"json://127.0.0.1:{self.server_port}/secret-topic"
         self.status = 200
+        self.location = ""
         self.lines = []
 
-    def messenger(self, watched=(), expected=()):
-        """Return a `new_messenger` for `running_monitor`, about a cluster called garden."""
-        outbox = Outbox(AppriseService(self.url), "garden", None, say=lambda text: None)
-        return lambda file: Messenger(outbox, Keys(watched, expected), file)
+    def messages(self, watched=(), expected=()):
+        """Return a `new_messages` for `running_monitor`, about a cluster called garden."""
+        recipient = Recipient(AppriseService(self.url), "garden")
+        return lambda file: Messages(recipient, Keys(watched, expected), file, lambda text: None)
 
     def wait_for(self, text, within_s):
         """Return the first line with `text` that arrives from now on."""
@@ -50,6 +48,11 @@ class _Handler(BaseHTTPRequestHandler):
         if self.server.status == 200:
             self.server.lines += body["message"].splitlines()
         self.send_response(self.server.status)
+        self.send_header("Location", self.server.location)
+        self.end_headers()
+
+    def do_GET(self):
+        self.send_response(200)
         self.end_headers()
 
     def log_message(self, *_):
@@ -58,12 +61,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def listening_phone():
-    # Apprise's own threads would outlive the test.
-    with (
-        Phone() as phone,
-        ThreadPoolExecutor(1) as threads,
-        patch("apprise.apprise.get_shared_executor", lambda: threads, create=True),
-    ):
+    with Phone() as phone:
         threading.Thread(target=phone.serve_forever, args=[0.01], daemon=True).start()
         try:
             yield phone

@@ -9,7 +9,7 @@ from raftnow.client.operations.slots import SILENT_S, Content, Refused, RemoteSl
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.mirror import Boot
 from raftnow.client.protocol.requests import ReadRequest
-from raftnow.client.status.app_status import AppStatus
+from raftnow.client.status.app_status import AppError, AppStatus
 from raftnow.client.status.firmware import FirmwareReport
 from raftnow.client.status.query import Answer, Query
 from raftnow.client.text.advice import command_line
@@ -159,12 +159,11 @@ class Trial:
     def _has_new_failure(self, app: AppStatus) -> bool:
         if app.failed and not self._old_app.failed:
             return True  # The cluster has rolled back a pushed app that was on trial.
-        # An error's text begins with its place and its type, and may go on with values that vary.
-        place_and_type = app.failure.split(": ")[:2]
-        if not app.failure or place_and_type == self._old_app.failure.split(": ")[:2]:
+        error = AppError.read(app.failure)
+        if not error or error == AppError.read(self._old_app.failure):
             return False
         # A sensor or the Wi-Fi may not be ready at boot. The node shows that error for a minute.
-        return place_and_type[1:] != ["OSError"] or app.since_s < WELL_S
+        return error.exception != "OSError" or app.since_s < WELL_S
 
     def later_crash(self) -> str:
         """After the confirmation, return that the node has crashed or lost power, or ""."""

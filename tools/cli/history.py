@@ -114,6 +114,13 @@ class _Search:
     def periods(self) -> Iterator[Period]:
         return summarize(self.sql, self.patterns, *self.bounds, self.every_ms, self.zone)
 
+    def has_more_lines(self, count: int) -> bool:
+        """Return True if the table surely has more than `count` lines."""
+        first_ms, last_ms = self.bounds
+        if self.every_ms:
+            return (last_ms - first_ms) // self.every_ms > count
+        return queries.has_more_times(self.sql, self.patterns, first_ms, last_ms, count)
+
     def table(self) -> tuple[Iterator[tables.Line], list[Key]]:
         """Return the lines of a table, and the keys of its columns."""
         keys = {key for pattern in self.patterns for key in self.keys(pattern)}
@@ -252,6 +259,8 @@ def _write_chart(search: _Search, patterns: list[str], file: str) -> None:
 def _write_spreadsheet(search: _Search, file: str) -> None:
     if Path(file).suffix.lower() != ".xlsx":  # It might be a key, or the history itself.
         fail(f"cannot write a spreadsheet to {file}: end its name with .xlsx")
+    if search.has_more_lines(tables.SHEET_ROWS_MAX):
+        fail(tables.TOO_MANY_ROWS)
     with _reporting_write_error(file):
         files.write(file, tables.xlsx(*search.table(), search.zone), private=True)
     progress(f"the spreadsheet is in {file}")

@@ -5,6 +5,7 @@ import logging
 import re
 import signal
 import sys
+from datetime import timedelta
 from typing import Annotated
 
 import typer
@@ -27,6 +28,13 @@ def _agrees(question: str) -> bool:
     return bool(sys.stdin) and sys.stdin.isatty() and typer.confirm(question, err=True)
 
 
+def _parse_daily(text: str) -> timedelta:
+    found = re.fullmatch("([01]?[0-9]|2[0-3]):([0-5][0-9])", text.strip())
+    if not found:
+        fail(f"'{text}' is no time of day: write --daily 08:00, or --daily 20:30")
+    return timedelta(hours=int(found[1]), minutes=int(found[2]))
+
+
 @group.command()
 def monitor(
     notify: Annotated[
@@ -45,6 +53,12 @@ def monitor(
         list[str] | None,
         typer.Option(metavar="KEYS", help="Also tell when one of these keys vanishes or returns."),
     ] = None,
+    daily: Annotated[
+        str,
+        typer.Option(
+            metavar="TIME", help="Send a report at this time, like 08:00, also if all is well."
+        ),
+    ] = "",
     set_time: Annotated[
         bool, typer.Option("--set-time", help="Give the cluster this time whenever it has none.")
     ] = False,
@@ -67,22 +81,22 @@ def monitor(
     """Keep the cluster's values and events for 'raftnow history', and tell you of its faults."""
     # The first import fails with a clear message on a Python that lacks SQLite.
     from raftnow.tools.admin.history import database, retention
-    from raftnow.tools.admin.monitor.keys import Keys
-    from raftnow.tools.admin.monitor.messenger import Messenger
+    from raftnow.tools.admin.monitor.messages.keys import Keys
+    from raftnow.tools.admin.monitor.messages.main import Messages, Recipient
     from raftnow.tools.admin.monitor.monitor import Monitor
-    from raftnow.tools.admin.monitor.outbox import Outbox
 
     address, _, port = metrics.rpartition(":")
     if metrics and not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 2**16):
         fail(f"'{metrics}' is no port: write --metrics 9310, or --metrics 0.0.0.0:9310")
-    if (watch or expect) and not notify:
-        fail("--watch and --expect send messages: add --notify URL, or set RAFTNOW_NOTIFY")
+    if (watch or expect or daily) and not notify:
+        fail("--watch, --expect and --daily send messages: add --notify URL, or set RAFTNOW_NOTIFY")
+    daily_time = _parse_daily(daily) if daily else None
     config = ClusterConfig.load(cluster)  # Once it runs, the monitor would wait for a valid file.
-    outbox = None
+    recipient = None
     if notify:
-        apprise = import_extra("raftnow.tools.admin.monitor.apprise_service", "notify")
+        apprise = import_extra("raftnow.tools.admin.monitor.messages.apprise_service", "notify")
         service = apprise.AppriseService(notify)
-        outbox = Outbox(service, config.name, zone_named(config.timezone), _say)
+        recipient = Recipient(service, config.name, zone_named(config.timezone), daily_time)
 
     path = history_path(file, cluster)
     is_new = not path.exists()
@@ -93,8 +107,9 @@ def monitor(
         if is_new:
             _say(keep_out_of_git(path))
         keep_days = retention.days_to_keep(writer, keep_days, _agrees, _say)
-        messenger = Messenger(outbox, Keys(watch or (), expect or ()), writer) if outbox else None
-        running = Monitor(cluster, writer, keep_days, _say, messenger, set_time)
+        keys = Keys(watch or (), expect or ())
+        messages = Messages(recipient, keys, writer, _say) if recipient else None
+        running = Monitor(cluster, writer, keep_days, _say, messages, set_time)
         if metrics:
             from raftnow.tools.admin.monitor.metrics import serve
 

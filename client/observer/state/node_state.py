@@ -7,6 +7,7 @@ from typing import NamedTuple
 from raftnow.client.observer.state.logs import ObservedLog
 from raftnow.client.observer.state.report import Hardware, RequestDecision
 from raftnow.client.observer.state.stores import Store
+from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.counters import Wear
 from raftnow.client.text.names import ROLE_NAMES
 from raftnow.client.text.printing import node_label
@@ -135,6 +136,7 @@ class NodeState:
     app_number: int = 0
     # Empty if the app has no error.
     app_error: str | None = None
+    app_status: AppStatus | None = None  # the report that those three come from
     # How much of an incoming app the node has received, or None if no app is being transferred.
     percent: int | None = None
     # Empty if the node has no name.

@@ -435,6 +435,7 @@ def _mark_distant_nodes(
 
 def _record_app_status(model: Model, node: NodeState, status: AppStatus, now_ms: int) -> None:
     """Record a node's app status: the app's name, its error, and the progress of a transfer."""
+    node.app_status = status
     node.app = status.name
     node.app_number = status.running_app
     app_error = with_blocking_advice(status.app_error, node.has_long_timeouts)

@@ -59,6 +59,7 @@ def reset_telemetry(node: NodeState) -> None:
     node.wear = None
     node.app = None
     node.app_error = None
+    node.app_status = None
 
 
 def reset_volatile(node: NodeState) -> None:

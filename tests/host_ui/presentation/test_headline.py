@@ -149,6 +149,7 @@ def test_rollback_is_a_failure_only_if_the_old_app_fails_too(error, words):
     source.append(1)
     status = AppStatus(1, 1, 1, 2, frozenset(), 0, 9, "old.py", error, failed="KeyError")
     source.model.nodes[1].app_error = status.app_error
+    source.model.nodes[1].app_status = status
 
     assert scene_of(Moment(source.model, source.now_ms)).summary.endswith(words)
 

@@ -22,7 +22,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin.history import database, queries
 from raftnow.tools.admin.history.database import DAY_MS, Writer
 from raftnow.tools.admin.history.times import iso_time
-from raftnow.tools.admin.monitor import monitor, values
+from raftnow.tools.admin.monitor import recorder, store_follower
 from raftnow.tools.cli.main import app
 from tests.rigs.simulated_time import clock
 from tests.rigs.simulated_time.running_monitor import running_monitor
@@ -174,8 +174,8 @@ def _follow_week(cluster_file: Path, folder: Path, day_s: float) -> None:
     day_ms = round(1000 * day_s)
     memory_mb = []
     with (
-        mock.patch.object(monitor, "DAY_MS", day_ms),
-        mock.patch.object(values, "SPAN_MS", day_ms),
+        mock.patch.object(recorder, "DAY_MS", day_ms),
+        mock.patch.object(store_follower, "SPAN_MS", day_ms),
         running_monitor(cluster_file, file, keep_days=3),
     ):
         time.sleep(_WARM_UP_S)

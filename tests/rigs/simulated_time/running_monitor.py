@@ -9,7 +9,7 @@ from unittest import mock
 
 from raftnow.tools.admin.history.database import Writer
 from raftnow.tools.admin.monitor import monitor as monitor_module
-from raftnow.tools.admin.monitor.messenger import Messenger
+from raftnow.tools.admin.monitor.messages.main import Messages
 from raftnow.tools.admin.monitor.monitor import Monitor
 from tests.rigs.simulated_time import clock
 
@@ -19,7 +19,7 @@ def running_monitor(
     cluster_file: Path,
     file: Path,
     keep_days: int = 400,
-    new_messenger: Callable[[Writer], Messenger | None] = lambda writer: None,
+    new_messages: Callable[[Writer], Messages | None] = lambda writer: None,
     sets_time: bool = False,
 ) -> Iterator[Monitor]:
     """Provide a Monitor that writes to `file`, and interrupt it when the block is left."""
@@ -50,7 +50,7 @@ def running_monitor(
     def run() -> None:
         # Only the thread that has opened an SQLite file may use it.
         with contextlib.closing(Writer(file)) as writer:
-            options = {"messenger": new_messenger(writer), "sets_time": sets_time}
+            options = {"messages": new_messages(writer), "sets_time": sets_time}
             monitors.append(Monitor(str(cluster_file), writer, keep_days, mock.Mock(), **options))
             monitors[0].run()
 

@@ -127,10 +127,11 @@ def _combine_as_for_boards(model, leader, members, found, *others, combine=facts
 
 
 def _brown_out(node) -> None:
-    """Cut the power briefly. A board counts that, but the simulator does not by itself."""
+    """Cut the power briefly. A board counts that further than the simulator does."""
     if node.alive:
-        node.identity.numbers.set(nvs.RESTARTS, node.identity.numbers.get(nvs.RESTARTS) + 1)
+        count = node.identity.numbers.get(nvs.RESTARTS)
         node.kill(0.7)
+        node.identity.numbers.set(nvs.RESTARTS, count + 1)
 
 
 def _broken_links(fault: str, order: list[int], nodes: list[int]) -> list[tuple[int, ...]]:

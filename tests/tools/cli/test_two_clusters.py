@@ -26,7 +26,7 @@ LAB = "--cluster", "lab.toml"
 NOT_PRINTED_BY_A_COMMAND = (
     "tools/image/firmware.py",
     "client/config/cluster_file.py",
-    "tools/admin/monitor/problems.py",  # Its messages leave the house, so they name no file.
+    "tools/admin/monitor/messages/wording.py",  # What leaves the house names no file.
 )
 
 

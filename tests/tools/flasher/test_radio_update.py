@@ -10,7 +10,7 @@ from raftnow.firmware import versions
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import status
 from raftnow.tools.admin.firmware_trial import Trial
-from raftnow.tools.admin.monitor import events
+from raftnow.tools.admin.monitor import event_finder
 from raftnow.tools.flasher.commands import radio_update
 from raftnow.tools.image import images, partitions
 from tests.support.harness.waiting import WAIT_S, wait_until
@@ -69,7 +69,7 @@ def test_faulty_firmware_returns_by_itself_and_stops_the_update(cluster, fault):
     wait_until(lambda: cluster.boards.level("board1", PIN))
     cluster.release = OLD
     assert "rolled back on node 1" in cluster.run("status", code=None)
-    noted = [one.state for one in events.firmware(status.collect(cluster.owner.cluster))]
+    noted = [one.state for one in event_finder.firmware(status.collect(cluster.owner.cluster))]
     assert noted == [f"{DIGEST} again", DIGEST, DIGEST]
 
 

@@ -7,7 +7,7 @@ from raftnow.client.connection.link import Link
 from raftnow.client.operations.slots import Content, RemoteSlots
 from raftnow.firmware.node.update_requests import SECTOR
 from raftnow.tools.admin import status
-from raftnow.tools.admin.monitor import events
+from raftnow.tools.admin.monitor import event_finder
 from raftnow.tools.image import partitions
 from tests.rigs.network.ports import free_udp_port
 from tests.support.harness.waiting import wait_until
@@ -53,7 +53,11 @@ def test_node_goes_back_with_its_settings_and_its_app_and_takes_the_next_release
     assert "firmware kept failing on shed after its trial. Do not send it again" in text
     assert "update --" not in text
     assert WENT_BACK in cluster.run("logs", 3)
-    assert [seen.notice.state for seen in events.firmware(report)] == ["", "", "rolled back"]
+    assert [seen.condition.state for seen in event_finder.firmware(report)] == [
+        "",
+        "",
+        "rolled back",
+    ]
 
     cluster.release = 2
     assert "run 'raftnow update --radio" in cluster.run("status", code=None)

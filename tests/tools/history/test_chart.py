@@ -71,6 +71,7 @@ def test_keys_of_one_pattern_share_a_panel_and_events_are_marked(axes_of):
     values = {"air": 20, "pump/a": True, "pump/b": False, "soil/1": 40, "soil/2": 50}
     rows = [Row(0, "value", key, value) for key, value in values.items()]
     rows.append(Row(DAY_MS, "leader", "", "shed leads term 2"))
+    rows.append(Row(DAY_MS, "node", "", "shed is unreachable"))
 
     panels = axes_of(rows, patterns=["soil/*", "pump/*", "air"])
 
@@ -78,7 +79,7 @@ def test_keys_of_one_pattern_share_a_panel_and_events_are_marked(axes_of):
     assert [axes.get_title("left") for axes in panels] == ["soil/*", "pump/*", "air", "events"]
     assert [text.get_text() for text in soil.get_legend().texts] == ["soil/1", "soil/2"]
     assert pumps.get_yticklabels()[-1].get_text() == "pump/b = true"
-    assert [text.get_text() for text in events.texts] == ["shed leads term 2"]
+    assert [text.get_text() for text in events.texts] == ["shed is unreachable"]
     assert len(axes_of(rows)) == len(values) + 1
 
 

@@ -24,7 +24,8 @@ class Host:
         self.path = path
         self.true_ms = START_MS
         self.error_ms = 0
-        monkeypatch.setattr(clock, "clock_ms", lambda: self.true_ms - START_MS)
+        self.boot_ms = START_MS - DAY_MS
+        monkeypatch.setattr(clock, "clock_ms", lambda: self.true_ms - self.boot_ms)
         monkeypatch.setattr(clock, "wall_ms", lambda: self.true_ms + self.error_ms)
 
     def monitor(self, *phases, kept_ms=YEAR_MS):
@@ -76,18 +77,29 @@ def test_first_hour_keeps_its_durations_however_the_clock_jumps(host, seed):
     assert max(map(abs, host.errors_ms())) <= 5000
 
 
+def test_clock_that_stood_still_in_a_power_cut_is_corrected_at_any_time(host):
+    host.boot_ms = host.true_ms - 30_000
+
+    host.monitor((-7 * DAY_MS, 5 * HOUR_MS), (0, HOUR_MS), (DAY_MS, HOUR_MS))
+
+    assert max(map(abs, host.errors_ms()[:-6])) <= 2000
+
+
 @pytest.mark.parametrize("error_ms", [HOUR_MS, 70 * YEAR_MS])
-def test_later_jump_moves_no_row(host, error_ms):
+def test_later_jump_moves_no_earlier_row_and_can_be_undone(host, error_ms):
     host.monitor((0, HOUR_MS), (error_ms, HOUR_MS // 2), (0, HOUR_MS))
 
-    assert host.errors_ms()[144:153] == 6 * [0] + 3 * [error_ms]
+    assert host.errors_ms()[:150] == 150 * [0]
+    assert max(map(abs, host.errors_ms())) <= 2000
 
 
-def test_next_start_recovers_from_a_later_jump_into_the_far_future(host):
-    host.monitor((0, HOUR_MS), (70 * YEAR_MS, HOUR_MS // 2), (0, HOUR_MS))
-    host.monitor((0, HOUR_MS))
+def test_start_with_an_old_clock_moves_no_row_of_an_earlier_monitor(host):
+    host.true_ms += 150 * DAY_MS
+    host.monitor((0, DAY_MS))
 
-    assert max(map(abs, host.errors_ms()[-6:])) <= 2000
+    host.monitor((-50 * DAY_MS, 600_000), (0, HOUR_MS))
+
+    assert max(map(abs, host.errors_ms())) <= 2000
 
 
 @pytest.mark.costly
@@ -128,19 +140,12 @@ def test_clock_of_1970_changes_no_older_row(host):
     assert errors_ms[-1] == 0
 
 
-def test_days_in_the_far_future_are_moved_back_by_the_next_monitor(host):
-    host.monitor((70 * YEAR_MS, 2 * DAY_MS), kept_ms=3 * DAY_MS)
-    host.monitor((0, HOUR_MS), kept_ms=3 * DAY_MS)
+def test_durations_stay_true_after_the_clock_is_set_back(host):
+    host.monitor((0, 2 * HOUR_MS), (-HOUR_MS, DAY_MS))
 
     errors_ms = host.errors_ms()
-    assert len(errors_ms) == 3 * 144 + 6
-    assert max(map(abs, errors_ms)) <= 2000
-
-
-def test_clock_catches_up_with_a_file_that_is_hours_ahead(host):
-    host.monitor((5 * HOUR_MS, DAY_MS), (0, DAY_MS))
-
-    assert host.errors_ms()[-80:] == 80 * [0]
+    assert errors_ms[:156] == 156 * [0]
+    assert len(set(errors_ms[156:])) == 1
 
 
 def test_oldest_spans_are_deleted_once_the_others_are_long_enough(host):

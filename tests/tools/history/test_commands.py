@@ -19,6 +19,7 @@ import pytest
 
 from raftnow.client import running_demo
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.errors import UserError
 from raftnow.client.paths import ROOT
 from raftnow.tools.admin.history import database, tables
 from raftnow.tools.admin.history.database import DAY_MS
@@ -174,6 +175,17 @@ def test_spreadsheet_with_too_many_rows_is_refused(garden, monkeypatch):
 
     assert "--every 1h" in output_of("history", "--xlsx", "a.xlsx", code=1)
     assert not Path("a.xlsx").exists()
+
+
+def test_spreadsheet_with_too_many_keys_is_refused():
+    with pytest.raises(UserError, match="room for 16,381 keys"):
+        tables.xlsx([], [f"event/{number}" for number in range(16_382)], None)
+
+
+def test_spreadsheet_escapes_a_control_character_only_once(file):
+    record(file, {"a": "<r>\x01</r>"})
+
+    assert sheet_of()[1]["D"] == ("inlineStr", "<r>_x0001_</r>")
 
 
 def test_every_has_one_row_for_each_period_in_each_output(garden):
@@ -382,7 +394,7 @@ def test_chart_has_each_kind_of_value_and_what_is_unknown(garden, closed_fonts):
     drawn = Path("week.svg").read_text("utf-8")  # Each text is also there as a comment.
     for text in "soil", "true", '"auto"', '"broken"', "$\\no$", "no data", "changes may be missing":
         assert f"<!-- {text} -->" in drawn
-    assert "<!-- shed leads term 2 -->" in drawn
+    assert "leads term" not in drawn
     output_of("history", "--every", "1m", "--chart", "week.svg")
     assert "<!-- pump: seconds true -->" in Path("week.svg").read_text("utf-8")
     assert "no values to draw" in output_of("history", "x", "--chart", "a.png", code=1)

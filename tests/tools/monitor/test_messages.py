@@ -9,12 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftnow.client.errors import UserError
+from raftnow.client.status.app_status import AppStatus
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.tools.admin.history.database import Writer
-from raftnow.tools.admin.monitor import problems
-from raftnow.tools.admin.monitor.apprise_service import AppriseService
-from raftnow.tools.admin.monitor.outbox import Outbox
+from raftnow.tools.admin.monitor.messages import wording
+from raftnow.tools.admin.monitor.messages.condition import NODE
 from raftnow.tools.cli import monitor as command
 from tests.rigs.simulated_time.running_monitor import running_monitor
 from tests.support.app_worlds import push
@@ -49,9 +48,9 @@ def demo(phone, tmp_path):
     """A running cluster, and a monitor whose first message has arrived."""
     demo = DemoCluster(3, names=["pump_a", "pump_b", "bed"])
     demo.world.own_app = {"app": APP.encode()}
-    messenger = phone.messenger(watched=["alert/*"], expected=["soil/*"])
-    with demo, running_monitor(demo.cluster.path, tmp_path / "h.db", new_messenger=messenger):
-        phone.wait_for(STARTED, 10)
+    messages = phone.messages(watched=["alert/*"], expected=["soil/*"])
+    with demo, running_monitor(demo.cluster.path, tmp_path / "h.db", new_messages=messages):
+        assert phone.wait_for(STARTED, 15) == f"{STARTED}. All is well. 3 of 3 nodes"
         time.sleep(5)
         yield demo
 
@@ -63,10 +62,12 @@ def test_dead_board_is_told_with_the_new_holder_of_its_lock_and_so_is_its_return
     time.sleep(100)
     demo.revive(1)
     phone.wait_for("is back", 20)
+    phone.wait_for("restarted", 150)
 
     assert phone.lines[1:] == [
         'garden: pump_a is unreachable. pump_b has the lock "pump"',
         "garden: pump_a is back after 3 minutes",
+        "garden: pump_a has restarted",
     ]
 
 
@@ -103,15 +104,50 @@ def test_node_that_is_later_allowed_to_sleep_is_no_fault(demo, phone):
 
 
 @pytest.mark.slow
-def test_election_brief_absence_and_good_push_send_nothing(demo, phone):
-    demo.kill(1)
-    time.sleep(55)
-    demo.revive(1)
+def test_election_requested_restart_and_good_push_send_nothing(demo, phone):
+    demo.world.links.partition([[1], [2, 3]])
+    time.sleep(10)
+    demo.world.links.heal()
+    demo.nodes[2].reset()
     time.sleep(10)
     push(demo.world, "app", APP + "# new")
     time.sleep(180)
 
-    assert phone.lines == [STARTED]
+    assert len(phone.lines) == 1
+
+
+@pytest.mark.slow
+def test_brief_power_cut_of_all_boards_is_one_line(demo, phone):
+    demo.kill(1, 2, 3)
+    time.sleep(20)
+    for node in 1, 2, 3:
+        demo.revive(node)
+        time.sleep(3)
+    time.sleep(200)
+
+    assert [line.partition(": ")[2] for line in phone.lines[1:]] == ["all 3 nodes have restarted"]
+
+
+@pytest.mark.slow
+def test_next_monitor_reports_what_is_still_wrong_and_what_it_has_missed(phone, tmp_path):
+    demo = DemoCluster(3, names=["pump_a", "pump_b", "bed"])
+    demo.world.own_app = {"app": APP.encode()}
+    messages = phone.messages(watched=["alert/*"])
+    with demo:
+        with running_monitor(demo.cluster.path, tmp_path / "h.db", new_messages=messages):
+            demo.world.propose(1, set_command("alert/tank", "dry"))
+            demo.kill(2)
+            phone.wait_for(STARTED, 40)
+        demo.world.propose(1, set_command("fail", True))
+        time.sleep(125)
+        with running_monitor(demo.cluster.path, tmp_path / "h.db", new_messages=messages):
+            report = phone.wait_for(STARTED, 40)
+
+    assert report == (
+        f'{STARTED}, after 2 minutes. Still wrong: pump_b is unreachable; alert/tank = "dry".'
+        " 2 of 3 nodes; since the last report: no known restart, at least 1 crash"
+    )
+    assert "garden: bed has logged a crash" in phone.lines
 
 
 @pytest.mark.slow
@@ -174,7 +210,9 @@ def test_messages_wait_for_the_service_and_keep_their_dates(demo, phone, caplog)
     ],
 )
 def test_error_is_told_without_its_text(app_error, line):
-    assert problems.of_app("bed", app_error).text.replace(problems.NODE, "bed") == line
+    app = AppStatus(0, 0, 0, 0, frozenset(), 0, 5, "app.py", app_error)
+
+    assert wording.of_app("bed", app).text.replace(NODE, "bed") == line
 
 
 @pytest.mark.parametrize("url", ["tulip", "nosuch://tulip", "json://a/tulip json://b/tulip"])
@@ -187,26 +225,20 @@ def test_malformed_url_stops_the_start_and_is_not_shown(url, tmp_path, monkeypat
     assert "tulip" not in output
 
 
-def test_several_recipients_are_refused():
-    with pytest.raises(UserError, match="several recipients"):
-        AppriseService("ntfy://127.0.0.1/one/two?mode=private")
+@pytest.mark.parametrize("time_of_day", ["8", "24:00", "8am"])
+def test_daily_needs_a_time_of_day(time_of_day):
+    output = output_of("monitor", "--notify", "json://127.0.0.1", "--daily", time_of_day, code=1)
+
+    assert "write --daily 08:00" in output
 
 
 def test_output_on_a_full_disk_stops_nothing(monkeypatch):
     progress = Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
     monkeypatch.setattr(command, "progress", progress)
-    outbox = Outbox(Mock(characters_max=100, send=lambda text: False), "garden", None, command._say)
-    outbox.restore([("text", "", 0)])
 
-    outbox.send_if_due()
+    command._say("cannot send")
 
-    assert "cannot send" in progress.call_args.args[0]
-
-
-def test_service_that_refuses_is_a_failure_and_no_exception(phone):
-    phone.status = 500
-
-    assert not AppriseService(phone.url).send("text")
+    progress.assert_called_once()
 
 
 @pytest.mark.slow

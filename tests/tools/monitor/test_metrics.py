@@ -20,7 +20,7 @@ from raftnow.tools.admin import status
 from raftnow.tools.admin.monitor import monitor as monitor_module
 from raftnow.tools.admin.monitor.metrics import Metrics, serve
 from raftnow.tools.admin.monitor.monitor import CheckedStatus
-from raftnow.tools.admin.monitor.values import GAP_MS
+from raftnow.tools.admin.monitor.store_follower import GAP_MS
 from raftnow.tools.demo.demo import Demo
 from tests.rigs.network.ports import free_tcp_port
 from tests.rigs.simulated_time.running_monitor import running_monitor

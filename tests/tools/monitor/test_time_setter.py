@@ -57,8 +57,9 @@ def test_clock_that_is_behind_the_history_is_not_passed_on_until_it_is_corrected
     host.cut_power()
     host.error_s = -HOUR_S
 
-    with host.monitor():
+    with host.monitor() as monitor:
         assert host.cluster_error_s() is None
+        assert "clock is behind the history" in str(monitor._say.call_args_list)
         host.error_s = 0
         assert host.cluster_error_s() == 0
 

@@ -34,7 +34,6 @@ _EVENT_CHARACTERS = 135  # about how many of an event's text fit across a panel
 _EVENT_CHARACTERS_MIN = 12  # With room for fewer, an event has no text.
 _TOGETHER_SHARE = 0.01  # Events within this share of the chart's width have one text.
 _EVENT_LINES_MAX = 30  # With more, lines through the panels would hide the values.
-_ENDS = " is back", " has no error any more", "healthy"  # of the events that end a fault
 # What a curve shows, if not a measure of periods.
 _NUMBERS = "numbers"
 _LEVELS = "levels"
@@ -51,7 +50,7 @@ class _Panel(NamedTuple):
 
 
 class _Content:
-    """What a chart from `since_ms` to `until_ms` shows.
+    """What a chart from `since_ms` to `until_ms` shows. The keys of each pattern share a panel.
 
     Attributes:
         curves: {key: {what it shows: curve}}. A key has several if its type changes.
@@ -60,7 +59,8 @@ class _Content:
         events: {kind: its events}.
     """
 
-    def __init__(self, since_ms: int, until_ms: int) -> None:
+    def __init__(self, since_ms: int, until_ms: int, patterns: Sequence[str]) -> None:
+        self._patterns = patterns
         self.since_ms = since_ms
         self.until_ms = until_ms
         self.curves: dict[Key, dict[str, Curve]] = defaultdict(dict)
@@ -81,7 +81,7 @@ class _Content:
             self._interrupt(row.at_ms, self.curves)
         elif row.kind == SKIP:
             self.skips[int(COLUMNS * self.share(row.at_ms))] = row.at_ms / DAY_MS
-        else:
+        elif row.kind != "leader":  # An election is no fault, and explains no curve.
             self.events[row.kind].append(row)
 
     def add_period(self, period: Period) -> None:
@@ -98,14 +98,19 @@ class _Content:
         curves = self.curves[key]
         if value is not None and shows not in curves:
             curves[shows] = Curve(self.since_ms, self.until_ms)
+            if len(self.panels()) > PANELS_MAX:
+                raise UserError(
+                    f"a chart has up to {PANELS_MAX} panels, and these keys need more: name fewer,"
+                    ' or let a pattern like "soil/*" put several into one'
+                )
         for its_type, curve in curves.items():
             curve.add(at_ms, value if its_type == shows else None)
 
-    def panels(self, patterns: Sequence[str]) -> list[_Panel]:
-        """Return a panel for each of `patterns`, in their order, and for each key of none."""
+    def panels(self) -> list[_Panel]:
+        """Return a panel for each pattern, in their order, and for each key of none."""
         groups: dict[tuple[str, str], list[Key]] = defaultdict(list)  # by (pattern, what it shows)
         left = sorted(self.curves, key=natural_order)
-        for pattern in patterns:
+        for pattern in self._patterns:
             for key in [key for key in left if fnmatchcase(key, glob_of(pattern))]:
                 left.remove(key)
                 for shows in self.curves[key]:
@@ -140,19 +145,14 @@ def draw(
     Raises:
         UserError: There is nothing to draw, or too much.
     """
-    content = _Content(since_ms, max(until_ms, since_ms + 1000))
+    content = _Content(since_ms, max(until_ms, since_ms + 1000), patterns)
     for row in rows:
         content.add_row(row)
     for period in periods:
         content.add_period(period)
-    panels = content.panels(patterns)
+    panels = content.panels()
     if not panels:
         raise UserError("there are no values to draw in this period")
-    if len(panels) > PANELS_MAX:
-        raise UserError(
-            f"a chart has up to {PANELS_MAX} panels, and these keys need {len(panels)}: name fewer,"
-            ' or let a pattern like "soil/*" put several into one'
-        )
 
     fonts = fonts_for(_all_text(content, panels))
     if fonts.missing:
@@ -260,7 +260,8 @@ def _draw_events(axes: Axes, content: _Content) -> None:
 
 
 def _is_end(event: Row) -> bool:
-    return str(event.value).endswith(_ENDS)
+    """Return True if `event` ends a fault."""
+    return event.kind != "lock" and event.subject is not None and not event.subject.state
 
 
 def _coming_together(events: list[Row], content: _Content) -> list[list[Row]]:

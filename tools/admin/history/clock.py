@@ -1,23 +1,21 @@
-"""The time of the history file, which follows this host's clock but never runs backwards.
+"""The time of the history file. It runs at full speed, and never backwards.
 
-A clock may be wrong at first: a Raspberry Pi has none of its own until it reaches a time server.
-So there are two rules:
+It follows this host's clock, unless that is behind the file: durations then stay true, and dates
+are late. A clock may be wrong at first, as a Raspberry Pi has none of its own until it reaches a
+time server. So a jump of the clock may give new dates to rows of this monitor, but to no others:
 
-1. In the first hour, time runs at full speed, and rows that the clock shows to be wrong get new
-   dates: those since the start, and those that an earlier monitor has left in the far future.
-2. After that hour no row moves. While the clock is behind the file, time runs at half speed, so
-   that the clock catches up.
+1. While the clock is in doubt, all of them follow it. That is for the first hour, or until its
+   first jump if it has stood still while this host was off.
+2. Later, a jump forwards leaves a gap, and a jump back can only close that gap.
 """
-
-import math
 
 from raftnow.client.connection.link import clock_ms
 from raftnow.tools.admin.history.database import Writer
-from raftnow.tools.admin.history.times import DAY_MS, HOUR_MS, wall_ms
+from raftnow.tools.admin.history.times import HOUR_MS, MINUTE_MS, wall_ms
 
 _JUMP_MS = 2000
-# Rows that are this far in the future, and follow a gap about as long, were dated wrongly.
-_FAR_MS = 30 * DAY_MS
+_BOOT_MS = 10 * MINUTE_MS  # A monitor that starts with its host does so within this time.
+_UNSAVED_MS = 15_000  # A power cut takes this much from the end of the file.
 
 
 class FileClock:
@@ -25,15 +23,17 @@ class FileClock:
 
     def __init__(self, file: Writer) -> None:
         self._file = file
-        self._started_ms = clock_ms()
-        self._bring_back_far_rows()
+        self._started_ms = clock_ms()  # That clock counts from this host's boot.
         self._follow_wall()
-        self._own_rows_ms = self.now_ms()  # The rows from this time on were dated by us.
+        # The clock says that this host has booted before it lost power.
+        self._has_stood_still = (
+            self._started_ms < _BOOT_MS and self._wall_offset_ms < file.end_ms + _UNSAVED_MS
+        )
+        self._movable_ms = self.now_ms()  # Only the rows from this time on can move.
+        self._has_gap = False  # True if a jump has left a gap before them.
 
     def now_ms(self) -> int:
-        by_wall_ms = clock_ms() + self._wall_offset_ms
-        earliest_ms = self._paced_ms() + self._paced_offset_ms
-        return max(by_wall_ms, earliest_ms)
+        return clock_ms() + max(self._wall_offset_ms, self._lowest_offset_ms)
 
     def jump_ms(self) -> int:
         """Return how far this host's clock has jumped, or 0. If it has, call `follow_jump`."""
@@ -45,37 +45,20 @@ class FileClock:
 
     def follow_jump(self) -> None:
         """Go on from the clock's new time. No span may be open."""
-        if clock_ms() - self._started_ms < HOUR_MS:
-            self._date_own_rows_again()
-            self._own_rows_ms += self._bring_back_far_rows()
+        now_ms = max(self.now_ms(), self._file.end_ms)
+        error_ms = wall_ms() - now_ms
+        is_in_doubt = self._has_stood_still or clock_ms() - self._started_ms < HOUR_MS
+        if is_in_doubt or (self._has_gap and error_ms < 0):
+            room = self._file.room_at(self._movable_ms)
+            by_ms = int(max(error_ms, -max(room.free_ms, 0)))  # They stay after the older rows.
+            self._file.shift(room.first_ms, by_ms)
+            self._movable_ms = room.first_ms + by_ms
+        elif error_ms > 0:
+            self._movable_ms = self._file.end_ms + 1
+        self._has_gap = error_ms > 0 and not is_in_doubt
+        self._has_stood_still = False
         self._follow_wall()
-
-    def _paced_ms(self) -> int:
-        """Return the time since the start, of which all after the first hour counts half."""
-        elapsed_ms = clock_ms() - self._started_ms
-        later_ms = max(0, elapsed_ms - HOUR_MS)
-        return elapsed_ms - later_ms // 2
 
     def _follow_wall(self) -> None:
         self._wall_offset_ms = wall_ms() - clock_ms()
-        self._paced_offset_ms = self._file.end_ms + 1 - self._paced_ms()
-
-    def _date_own_rows_again(self) -> None:
-        error_ms = wall_ms() - max(self.now_ms(), self._file.end_ms)
-        room = self._file.room_at(self._own_rows_ms)
-        by_ms = int(max(error_ms, -max(room.free_ms, 0)))  # They stay after the older rows.
-        self._file.shift(room.first_ms, by_ms)
-        self._own_rows_ms = room.first_ms + by_ms
-
-    def _bring_back_far_rows(self) -> int:
-        """Move rows from the far future so that they end now. Return the shift, which is <= 0."""
-        now_ms = wall_ms()
-        ahead_ms = self._file.end_ms - now_ms
-        room = self._file.room_at(now_ms + _FAR_MS)
-        # Without such a gap before the rows, it is more likely the clock that is wrong.
-        follow_long_gap = ahead_ms - DAY_MS <= room.free_ms < math.inf
-        if ahead_ms <= _FAR_MS or not follow_long_gap:
-            return 0
-        by_ms = -int(min(ahead_ms, room.free_ms))
-        self._file.shift(room.first_ms, by_ms)
-        return by_ms
+        self._lowest_offset_ms = self._file.end_ms + 1 - clock_ms()

@@ -24,6 +24,7 @@ from raftnow.client.config.format_version import version_refusal
 from raftnow.client.errors import UserError
 from raftnow.client.file_locks import try_lock
 from raftnow.client.text.store_text import Key, Value, to_json
+from raftnow.tools.admin.history.queries import Subject
 from raftnow.tools.admin.history.times import DAY_MS, MINUTE_MS
 
 try:
@@ -37,8 +38,7 @@ except ImportError:
 VERSION = 1
 SPAN_MS = DAY_MS
 _AFTER_GAP_MS = 2  # A gap keeps 1 ms, also if the clock has gone back.
-# A copy of the file alone lacks this much, or twice that while the file's time runs at half speed.
-_CHECKPOINT_MS = 2 * MINUTE_MS
+_CHECKPOINT_MS = 2 * MINUTE_MS  # A copy of the file alone lacks this much.
 _WRITER_WAITS_S = 0.25  # for a reader. Meanwhile, the monitor observes nothing.
 _APPLICATION_ID = int.from_bytes(b"rnow")
 _SCHEMA = f"""
@@ -52,7 +52,11 @@ PRAGMA application_id = {_APPLICATION_ID};
 PRAGMA user_version = {VERSION};
 COMMIT;
 """
-_DATED_TABLES = "spans", "changes", "skips", "events"
+# A file may lack this table, and an event may lack its row there.
+_SUBJECTS = """
+CREATE TABLE IF NOT EXISTS subjects (at_ms INTEGER PRIMARY KEY, subject TEXT, state, node TEXT)
+"""
+_DATED_TABLES = "spans", "changes", "skips", "events", "subjects"
 
 
 class Fact(NamedTuple):
@@ -144,7 +148,8 @@ class Writer:
 
     Attributes:
         span_ms: The start of the open span, or None.
-        facts: {subject: its Fact}.
+        facts: {subject: its Fact}, unless the state is "".
+        opened_end_ms: The `end_ms` that the file had when it was opened.
 
     Raises:
         UserError: As for `connect`, or another monitor has the file.
@@ -168,6 +173,7 @@ class Writer:
             stack.callback(self._leave_wal_mode)
             self._sql.execute("PRAGMA synchronous = NORMAL")  # A power cut may cost a last commit.
             self._load()
+            self.opened_end_ms = self.end_ms
             self._checkpoint()
             self._resources = stack.pop_all()
 
@@ -200,7 +206,7 @@ class Writer:
         # The latest times of the values and of the events. Each new row is later.
         self._values_ms = self._one("SELECT end_ms FROM spans ORDER BY at_ms DESC LIMIT 1") or 0
         self._event_ms = self._one("SELECT max(at_ms) FROM events") or 0
-        rows = self._sql.execute("SELECT subject, state, at_ms FROM facts")
+        rows = self._sql.execute("SELECT subject, state, at_ms FROM facts WHERE state != ''")
         self.facts = {subject: Fact(state, at_ms) for subject, state, at_ms in rows}
 
     def _one(self, query: str, *parameters: int) -> int | None:
@@ -242,16 +248,23 @@ class Writer:
         self.commit()
         self.span_ms = None
 
-    def event(self, at_ms: int, kind: str, text: str) -> None:
+    def event(self, at_ms: int, kind: str, text: str, about: Subject | None = None) -> None:
         self._event_ms = max(at_ms, self._event_ms + 1)
         self._sql.execute("INSERT INTO events VALUES (?, ?, ?)", (self._event_ms, kind, text))
+        if about:
+            self._sql.execute(_SUBJECTS)
+            self._sql.execute("REPLACE INTO subjects VALUES (?, ?, ?, ?)", (self._event_ms, *about))
 
     def note(self, at_ms: int, subject: str, state: str | int) -> bool:
         """Remember the `state` of `subject`, which is "" at first. Return True if that is new."""
         if self.facts.get(subject, Fact()).state == state:
             return False
-        self.facts[subject] = Fact(state, at_ms)
-        self._sql.execute("REPLACE INTO facts VALUES (?, ?, ?)", (subject, state, at_ms))
+        if state == "":
+            del self.facts[subject]
+            self._sql.execute("DELETE FROM facts WHERE subject = ?", (subject,))
+        else:
+            self.facts[subject] = Fact(state, at_ms)
+            self._sql.execute("REPLACE INTO facts VALUES (?, ?, ?)", (subject, state, at_ms))
         return True
 
     def commit(self) -> None:
@@ -279,6 +292,7 @@ class Writer:
     def forget(self, kept_ms: int) -> None:
         """Delete the `excess` spans, with their events."""
         if excess := self.excess(kept_ms):
+            self._sql.execute(_SUBJECTS)
             for table in _DATED_TABLES:
                 self._sql.execute(f"DELETE FROM {table} WHERE at_ms <= ?", (excess.end_ms,))
 
@@ -299,6 +313,7 @@ class Writer:
     def shift(self, since_ms: int, by_ms: int) -> None:
         """Date the rows from `since_ms` on later by `by_ms`. No span may be open, or be split."""
         arguments = by_ms, since_ms
+        self._sql.execute(_SUBJECTS)
         self._sql.execute("UPDATE spans SET end_ms = end_ms + ? WHERE at_ms >= ?", arguments)
         for table in *_DATED_TABLES, "facts":
             # By way of negative times, so that no row meets one that is yet to move.

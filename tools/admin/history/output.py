@@ -1,7 +1,6 @@
 """Prints the history as text or JSON. Neither keeps the rows in memory."""
 
 import json
-import re
 from collections import deque
 from collections.abc import Iterable, Iterator
 from datetime import tzinfo
@@ -13,8 +12,6 @@ from raftnow.tools.admin.history.periods import LAST, MEAN, SECONDS_TRUE, Period
 from raftnow.tools.admin.history.queries import GAP, SKIP, VALUE, Row
 from raftnow.tools.admin.history.times import MINUTE_MS, iso_time, local
 
-_LOCK_EVENT = re.compile(r"(?P<holder>.*?) holds the lock (?P<lock>.*)", re.DOTALL)
-_NOBODY = "nobody"
 _RETAKEN_MS = 5 * MINUTE_MS  # A lock that is free for no longer than this gets one line.
 
 
@@ -53,13 +50,13 @@ def fold_locks(events: Iterable[Row]) -> Iterator[Row]:
     for event in events:
         while waiting and event.at_ms - waiting[0].at_ms > _RETAKEN_MS:
             yield waiting.popleft()
-        found = _LOCK_EVENT.fullmatch(str(event.value)) if event.kind == "lock" else None
-        release = releases.pop(found["lock"], None) if found else None
-        if found and found["holder"] == _NOBODY:
-            releases[found["lock"]] = event
-        elif found and release and release in waiting:
+        lock = event.subject if event.kind == "lock" else None
+        release = releases.pop(lock.name, None) if lock else None
+        if lock and not lock.state:
+            releases[lock.name] = event
+        elif lock and release and release in waiting:
             free_for = duration_text(max(1, (event.at_ms - release.at_ms) / 1000))
-            text = f"{release.value} for {free_for}, then {found['holder']} does"
+            text = f"{release.value} for {free_for}, then {lock.node} does"
             waiting[waiting.index(release)] = release._replace(value=text)
             continue
         waiting.append(event)

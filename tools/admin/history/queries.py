@@ -17,6 +17,20 @@ if TYPE_CHECKING:
 VALUE = "value"
 GAP = "gap"
 SKIP = "skip"
+# The table of subjects is younger than the format. An event without a row there has these words.
+_OLD_LOCK = re.compile(r"(?P<holder>.*?) holds the lock (?P<lock>.*)", re.DOTALL)
+_OLD_ENDS = " is back", " has no error any more", "healthy"
+
+
+class Subject(NamedTuple):
+    """What an event is about: `name`, such as "lock/pump", now has `state`.
+
+    The state is "" if nothing is wrong or held. `node` is the label of a lock's holder.
+    """
+
+    name: str
+    state: str | int
+    node: str = ""
 
 
 class Row(NamedTuple):
@@ -25,13 +39,14 @@ class Row(NamedTuple):
     VALUE: The new value of `key`, or None if it was deleted. No other kind has a key.
     GAP: For how many ms nothing is known.
     SKIP: Always 1. Changes just before `at_ms` may be missing.
-    Any other kind is an event, with its text.
+    Any other kind is an event, with its text. Most events also have a `subject`.
     """
 
     at_ms: int
     kind: str
     key: Key
     value: Value
+    subject: Subject | None = None
 
     @property
     def gap_ms(self) -> int:
@@ -88,9 +103,23 @@ def extent(sql: Connection, now_ms: int) -> Extent:
 
 
 def events(sql: Connection, since_ms: int, until_ms: int) -> Iterator[Row]:
-    query = "SELECT at_ms, kind, text FROM events WHERE at_ms BETWEEN ? AND ? ORDER BY at_ms"
-    for at_ms, kind, text in sql.execute(query, (since_ms, until_ms)):
-        yield Row(at_ms, kind, "", text)
+    has_subjects = sql.execute("SELECT 1 FROM sqlite_master WHERE name = 'subjects'").fetchone()
+    subjects = "subjects" if has_subjects else "(SELECT 0 at_ms, '' subject, '' state, '' node)"
+    query = f"""
+        SELECT at_ms, kind, text, subject, state, node FROM events
+        LEFT JOIN {subjects} USING (at_ms) WHERE at_ms BETWEEN ? AND ? ORDER BY at_ms
+    """
+    for at_ms, kind, text, name, state, node in sql.execute(query, (since_ms, until_ms)):
+        subject = Subject(name, state, node) if name else _old_subject(kind, text)
+        yield Row(at_ms, kind, "", text, subject)
+
+
+def _old_subject(kind: str, text: str) -> Subject | None:
+    """Return the subject of an event that was stored without one, as far as readers need it."""
+    if kind == "lock" and (found := _OLD_LOCK.fullmatch(text)):
+        holder = "" if found["holder"] == "nobody" else found["holder"]
+        return Subject(f"lock/{found['lock']}", holder, holder)
+    return Subject(kind, "") if text.endswith(_OLD_ENDS) else None
 
 
 def skips(sql: Connection, since_ms: int, until_ms: int) -> Iterator[Row]:
@@ -136,6 +165,19 @@ def keys(sql: Connection, pattern: str, since_ms: int, until_ms: int) -> Iterato
         bounds = max(span.start_ms, since_ms), min(span.end_ms, until_ms)
         for (key,) in sql.execute(query, (*bounds, *wanted.arguments)):
             yield key
+
+
+def has_more_times(
+    sql: Connection, patterns: Sequence[str], since_ms: int, until_ms: int, count: int
+) -> bool:
+    """Return True if the keys change at more than `count` times. That is faster than `values`."""
+    wanted = KeyFilter.of(patterns)
+    # At the start of a span, the rows may be mere copies.
+    query = f"""
+        SELECT DISTINCT at_ms FROM changes WHERE at_ms BETWEEN ? AND ? AND {wanted.condition}
+        AND at_ms NOT IN (SELECT at_ms FROM spans) LIMIT 1 OFFSET ?
+    """
+    return bool(sql.execute(query, (since_ms, until_ms, *wanted.arguments, count)).fetchone())
 
 
 def values(

@@ -23,6 +23,11 @@ if TYPE_CHECKING:
 
 _OWN_COLUMNS = "time", "unix_s", "note"
 SHEET_ROWS_MAX = 1_048_576  # Excel's limit, with the header
+_SHEET_KEYS_MAX = 16_384 - len(_OWN_COLUMNS)
+TOO_MANY_ROWS = (
+    f"a spreadsheet has at most {SHEET_ROWS_MAX:,} rows: choose a shorter period, or fewer rows"
+    " with --every 1h"
+)
 
 
 class Line(NamedTuple):
@@ -88,16 +93,22 @@ def xlsx(lines: Iterable[Line], keys: Sequence[Key], zone: tzinfo | None) -> byt
     """Return a workbook with typed cells, which read the same in every locale.
 
     Raises:
-        UserError: There are more lines than a sheet can have.
+        UserError: There are more lines or keys than a sheet can have.
         OSError: There is no room for its temporary files.
     """
     from xlsxwriter import Workbook  # Only this output waits for its import.
     from xlsxwriter.exceptions import FileCreateError
 
+    if len(keys) > _SHEET_KEYS_MAX:
+        raise UserError(
+            f"a spreadsheet has room for {_SHEET_KEYS_MAX:,} keys, and these are {len(keys):,}:"
+            " name fewer, or choose a shorter period"
+        )
     data = io.BytesIO()
     # The rows wait in a temporary file, which must not outlast an error.
     with tempfile.TemporaryDirectory() as folder:
         options = {"constant_memory": True, "tmpdir": folder, "nan_inf_to_errors": True}
+        options["use_zip64"] = True  # It takes effect only beyond 2 GB.
         try:
             with Workbook(data, options) as book:
                 sheet = book.add_worksheet("history")
@@ -112,10 +123,7 @@ def xlsx(lines: Iterable[Line], keys: Sequence[Key], zone: tzinfo | None) -> byt
 
                 for row, line in enumerate(lines, 1):
                     if row == SHEET_ROWS_MAX:
-                        raise UserError(
-                            f"a spreadsheet has at most {SHEET_ROWS_MAX:,} rows: choose a shorter"
-                            " period, or fewer rows with --every 1h"
-                        )
+                        raise UserError(TOO_MANY_ROWS)
                     moment = local(line.at_ms, zone).replace(tzinfo=None)  # A cell has no zone.
                     sheet.write_datetime(row, 0, moment, time_format)
                     cells = [line.at_ms / 1000, line.note or None, *map(line.values.get, keys)]
@@ -134,8 +142,5 @@ def _write_cell(sheet: Worksheet, row: int, column: int, value: Value) -> None:
         sheet.write_number(row, column, value)
     elif isinstance(value, bytes):
         sheet.write_string(row, column, value_text(value))
-    elif value is not None and value.startswith("<r>"):
-        # XlsxWriter would take it for its own markup, unless it comes in at least three parts.
-        sheet.write_rich_string(row, column, value[0], value[1], value[2:])
     elif value is not None:
         sheet.write_string(row, column, value)

@@ -1,18 +1,13 @@
 """`raftnow monitor`: follows a cluster for months, writes its history, and tells its owner.
 
-monitor.py          the main loop
-observer.py         one link, and all that is observed through it
-values.py           follows the store
-agreement.py        tells the cluster's store from a damaged copy
-events.py           observes leaders, nodes, locks, apps and health
-crash_logs.py       fetches what the nodes have logged in a gap
-observations.py     what that yields, for the history (../history/) and for the owner
-time_setter.py      --set-time
-messenger.py        passes all that is seen to the notifier
-problems.py         words the problems of `status`, and an app's errors, for the owner
-keys.py             --watch and --expect
-notifier.py         decides what the owner is told, and when
-outbox.py           keeps lines until they are sent
-apprise_service.py  sends them
-metrics.py          the present, for Prometheus
+monitor.py           the main loop
+cluster_follower.py  one link, and all that is learnt through it:
+    store_follower.py    the store's changes
+    agreement.py         which copy of the store is the cluster's
+    event_finder.py      leaders, nodes, locks, apps and health
+    crash_logs.py        what the nodes have logged in a gap
+    time_setter.py       --set-time
+recorder.py          writes that to the history (../history/)
+messages/            tells the owner of it
+metrics.py           serves the present to Prometheus
 """

@@ -14,10 +14,11 @@ from raftnow.client.connection.link import Link
 from raftnow.client.observer.state.model import Model
 from raftnow.client.operations.logs import CRASH, SILENT_MS, Line, LogFollower
 from raftnow.client.text.printing import printable
+from raftnow.firmware.board.crashes import restart_entry
 from raftnow.tools.admin.history.database import Fact, Writer
+from raftnow.tools.admin.history.queries import Subject
 from raftnow.tools.admin.history.times import local
-from raftnow.tools.admin.monitor.events import EventFinder
-from raftnow.tools.admin.monitor.observations import Observation
+from raftnow.tools.admin.monitor.event_finder import Crashed, EventFinder, Observation
 
 _DIGESTS_MAX = 400  # more entries than a crash log holds
 _WRITTEN_MS = 2000  # A node may report an app's failure this long before its log has it.
@@ -27,6 +28,7 @@ _TURNS_MAX = (
 )
 _START = re.compile(r"^start \d+, \d+ ms, after [a-z -]+: ")
 _APP_FAILURE = re.compile(r"\S+ \((version \w+|the flashed version)\): ")
+_RESTART = restart_entry("") or ""  # The firmware has restarted on purpose, and logs why.
 _FRAME = re.compile(r'  File "([^"]*)", line (\d+)')
 
 
@@ -60,6 +62,8 @@ class CrashLogs:
         self._finder = finder
         self._nodes: dict[int, _Node] = {}
         self._turns: deque[int] = deque()  # the node ids, in the order of their next turns
+        # What any other node has logged may be older than the history.
+        self._followed = {subject for subject in file.facts if subject.startswith("boot/")}
 
     def step(self, is_gap: bool) -> Iterator[Observation]:
         """Send at most one poll, and yield new entries. `is_gap` while no values are confirmed."""
@@ -122,6 +126,7 @@ class CrashLogs:
         if is_complete:
             yield from self._new_entries(node_id, lines, node.has_gap)
             node.has_gap = False
+            self._followed.add(f"boot/{node_id}")
 
     def _new_entries(self, node_id: int, lines: list[Line], has_gap: bool) -> Iterator[Observation]:
         subject = f"crashes/{node_id}"
@@ -135,9 +140,18 @@ class CrashLogs:
             digests.append(digest)
             what = _START.sub("", head.text.removeprefix(CRASH))
             was_seen_live = not has_gap and _APP_FAILURE.match(what)
-            text = f"{self._finder.label(node_id)} logged {_when(head)}: {what}{_where(details)}"
             state = " ".join(digests[-_DIGESTS_MAX:])
-            yield Observation(subject, state, "crash", "" if was_seen_live else printable(text))
+            if was_seen_live:
+                yield Observation(subject, state)
+                continue
+
+            label = self._finder.label(node_id)
+            text = printable(f"{label} logged {_when(head)}: {what}{_where(details)}")
+            is_news = f"boot/{node_id}" in self._followed and not what.startswith(_RESTART)
+            crashed = Crashed(node_id, label) if is_news else None
+            yield Observation(
+                subject, state, "crash", text, None, Subject(subject, digest), crashed
+            )
 
 
 def _entries(lines: list[Line]) -> list[list[Line]]:

@@ -8,7 +8,6 @@ It feeds frames to a bare Model. `Live` would keep a timeline, and believe a sim
 
 import contextlib
 import logging
-import sqlite3
 import threading
 import time
 from collections.abc import Callable
@@ -20,25 +19,24 @@ from raftnow.client.errors import UserError
 from raftnow.client.text.store_text import Key, Value
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.tools.admin import status
-from raftnow.tools.admin.history.clock import FileClock
 from raftnow.tools.admin.history.database import Writer
-from raftnow.tools.admin.history.times import DAY_MS
-from raftnow.tools.admin.monitor import events, problems, values
-from raftnow.tools.admin.monitor.messenger import Messenger
-from raftnow.tools.admin.monitor.observer import Observer, Step
+from raftnow.tools.admin.monitor import event_finder
+from raftnow.tools.admin.monitor.cluster_follower import ClusterFollower, Step
+from raftnow.tools.admin.monitor.messages.main import SUBJECT, Messages
+from raftnow.tools.admin.monitor.messages.wording import ROLLBACK
+from raftnow.tools.admin.monitor.recorder import Recorder
 from raftnow.tools.admin.status.report import Report
 
 _log = logging.getLogger(__name__)
 
 POLL_S = 0.1
-COMMIT_MS = 10_000
 STATUS_S = 60
 REPORT_MS = 3 * STATUS_S * 1000  # After three runs of `status`, a report is not current.
 PATIENCE_MS = 30_000  # After this long without confirmed values, a new link may be tried.
 _RELOAD_MS = 30_000  # The cluster file is read this often, because the owner may add a board.
-_RECORDING_MS = 30_000  # A span of this length shows that the file can be written.
 _SEND_S = 0.5  # between two looks into the outbox
 _FAILED_MS = 300_000  # An app counts as failed for this much longer, so that no scrape misses it.
+_WITHHOLDS_TIME = "does not set the time, because this computer's clock is behind the history"
 
 
 class CheckedStatus(NamedTuple):
@@ -53,11 +51,8 @@ class Monitor:
 
     Args:
         say: Gets a message when the monitor cannot work, and when it can again.
-        messenger: Tells the owner, or None.
+        messages: Tells the owner, or None.
         sets_time: True to give the cluster this host's time when it has none.
-
-    Attributes:
-        is_recording: Whether the file can be written. None until that is known.
     """
 
     def __init__(
@@ -66,28 +61,29 @@ class Monitor:
         file: Writer,
         keep_days: int,
         say: Callable[[str], object],
-        messenger: Messenger | None = None,
+        messages: Messages | None = None,
         sets_time: bool = False,
     ) -> None:
-        self.is_recording: bool | None = None
         self._cluster_file = cluster_file
         self._file = file
-        self._kept_ms = keep_days * DAY_MS
+        self._recorder = Recorder(file, keep_days, self._note_trouble)
         self._say = say
-        self._messenger = messenger
+        self._messages = messages
         self._sets_time = sets_time
-        self._clock: FileClock | None = None
+        self._withholds_time = False
         self._values: dict[Key, Value] = {}
         self._values_until_ms = 0  # how long they are current
         self._failed_ms: dict[str, int] = {}  # when each node's app was last seen to have failed
         self._status: CheckedStatus | None = None
         self._told_status: CheckedStatus | None = None
         self._trouble = ""  # what `say` has got last
-        self._file_error = ""
-        self._commit_ms = 0  # when the next commit is due
-        self._forgotten_span_ms: int | None = None  # the open span when old ones were last deleted
 
-    # Other threads may call these three.
+    # Other threads may use these four.
+
+    @property
+    def is_recording(self) -> bool | None:
+        """Whether the file can be written. None until that is known."""
+        return self._recorder.is_recording
 
     def current_values(self) -> dict[Key, Value]:
         """Return the values of the store, or {} unless a quorum has just confirmed them."""
@@ -104,7 +100,7 @@ class Monitor:
     def run(self) -> None:
         """Follow the cluster until KeyboardInterrupt."""
         threading.Thread(target=self._keep_checking_status, daemon=True).start()
-        if self._messenger:
+        if self._messages:
             threading.Thread(target=self._keep_sending, daemon=True).start()
         try:
             while True:
@@ -114,7 +110,7 @@ class Monitor:
                     self._note_trouble(f"{error}. Trying again")
                     self._wait_without_link()
         finally:
-            self._save_messages()
+            self._save_messages(is_last=True)
 
     def _keep_checking_status(self) -> None:
         while True:
@@ -125,9 +121,9 @@ class Monitor:
             time.sleep(STATUS_S)
 
     def _keep_sending(self) -> None:
-        assert self._messenger
+        assert self._messages
         while True:
-            self._messenger.outbox.send_if_due()
+            self._messages.send_if_due()
             time.sleep(_SEND_S)
 
     def check_status(self) -> None:
@@ -142,32 +138,33 @@ class Monitor:
     def _wait_without_link(self) -> None:
         end_ms = clock_ms() + PATIENCE_MS
         while clock_ms() < end_ms:
-            if self._messenger:
-                self._tell_of_status(self._messenger)
+            if self._messages:
+                self._tell_of_status(self._messages)
             self._save_messages()
             time.sleep(POLL_S)
 
     def follow(self, cluster: ClusterConfig) -> None:
         """Follow `cluster`, until another link may do better. Raises UserError."""
-        with contextlib.closing(Observer(cluster, self._file, self._sets_time)) as observer:
+        follower = ClusterFollower(cluster, self._file, self._sets_time)
+        with contextlib.closing(follower):
             confirmed_ms = loaded_ms = clock_ms()
             try:
                 while True:
-                    self._step(observer)
+                    self._step(follower)
                     now_ms = clock_ms()
                     if now_ms <= self._values_until_ms:
                         confirmed_ms = now_ms
                     elif now_ms - confirmed_ms >= PATIENCE_MS:
                         confirmed_ms = now_ms
-                        if self._needs_new_link(observer.link, observer.silence_ms(), cluster):
+                        if self._needs_new_link(follower.link, follower.silence_ms(), cluster):
                             return
                     if now_ms - loaded_ms >= _RELOAD_MS:
                         loaded_ms = now_ms
                         with contextlib.suppress(UserError):  # A typo must not stop the recording.
-                            observer.finder.take_boards(ClusterConfig.load(self._cluster_file))
+                            follower.finder.take_boards(ClusterConfig.load(self._cluster_file))
                     time.sleep(POLL_S)
             finally:
-                self._end()
+                self._recorder.end_span()
 
     def _needs_new_link(self, link: Link, silence_ms: int, cluster: ClusterConfig) -> bool:
         """Say that no values are confirmed. Return True if a new link to `cluster` may help."""
@@ -175,23 +172,20 @@ class Monitor:
         self._note_trouble(f"no majority confirms the values: {why}")
         return silence_ms >= PATIENCE_MS or ClusterConfig.load(self._cluster_file) != cluster
 
-    def _step(self, observer: Observer) -> None:
-        at_ms = self._file_ms()
-        step = observer.step(at_ms)
+    def _step(self, follower: ClusterFollower) -> None:
+        at_ms = self._recorder.now_ms()
+        step = follower.step(at_ms)
         if self._status:
-            step.observations.append(events.health(self._status.report))
-            step.observations.extend(events.firmware(self._status.report))
+            step.observations.append(event_finder.health(self._status.report))
+            step.observations.extend(event_finder.firmware(self._status.report))
+        if step.withholds_time and not self._withholds_time:
+            self._say(f"the monitor {_WITHHOLDS_TIME}")
+        self._withholds_time = step.withholds_time
         self._publish(step)
-        if self._messenger:
-            self._tell(self._messenger, step)
+        if self._messages:
+            self._tell(self._messages, step)
         self._save_messages()
-        try:
-            values.record(self._file, observer.follower, step.changes, step.now_ms, at_ms)
-            for observation in step.observations:
-                events.record(self._file, at_ms, observation)
-            self._commit_if_due()
-        except sqlite3.Error as error:
-            self._on_file_error(error)
+        self._recorder.write(follower.store_follower, step, at_ms)
 
     def _publish(self, step: Step) -> None:
         """Update what other threads read. They get whole objects, which never change."""
@@ -199,92 +193,42 @@ class Monitor:
             self._values = step.store.values
             self._values_until_ms = clock_ms() + step.valid_ms
         for seen in step.observations:
-            if seen.kind == "app" and seen.notice and problems.is_failure(str(seen.state)):
-                self._failed_ms = self._failed_ms | {seen.notice.node: clock_ms()}
+            condition = seen.condition
+            if (
+                condition
+                and condition.state
+                and (condition.is_crash or condition.group == ROLLBACK)
+            ):
+                self._failed_ms = self._failed_ms | {condition.node: clock_ms()}
 
-    # The owner
-
-    def _tell(self, messenger: Messenger, step: Step) -> None:
-        messenger.see(step.observations)
+    def _tell(self, messages: Messages, step: Step) -> None:
+        messages.see(step.observations)
         for change in step.changes:
-            messenger.see_values(change.store.values)
+            messages.see_values(change.store.values, change.may_skip)
         if step.store and step.is_newly_confirmed:
-            messenger.see_values(step.store.values)
-            messenger.see_trouble("values", "")
-        self._tell_of_status(messenger)
+            messages.see_values(step.store.values)
+            messages.see_trouble("values", "")
+        messages.see_trouble("time", _WITHHOLDS_TIME if step.withholds_time else "")
+        self._tell_of_status(messages)
 
-    def _tell_of_status(self, messenger: Messenger) -> None:
+    def _tell_of_status(self, messages: Messages) -> None:
         """Pass on a new report of `status`, and the monitor's own trouble."""
         checked = self.current_status()
         if checked and checked is not self._told_status:
             self._told_status = checked
-            messenger.see_status(checked.report)
+            messages.see_status(checked.report)
             # Without a leader, that report already says why there are no values.
             if checked.report["leader"] and checked.steady_ms > self._values_until_ms + PATIENCE_MS:
-                messenger.see_trouble("values", "gets no confirmed values: see its output")
-        messenger.see_trouble("status", "" if checked else "cannot check the cluster's health")
+                messages.see_trouble("values", "gets no confirmed values: see its output")
+        messages.see_trouble("status", "" if checked else "cannot check the cluster's health")
         if self.is_recording is not None:
-            error = self._file_error
-            messenger.see_trouble("file", error and f"cannot write its history: {error}")
-        messenger.step()
+            error = self._recorder.error
+            messages.see_trouble("file", error and f"cannot write its history: {error}")
+        messages.step()
 
-    def _save_messages(self) -> None:
-        try:
-            if self._messenger:
-                self._messenger.save()
-        except sqlite3.Error as error:
-            self._on_file_error(error)
-
-    # The file
-
-    def _file_ms(self) -> int:
-        """Return the file's time. If this host's clock has jumped, first end the span."""
-        try:
-            clock = self._clock = self._clock or FileClock(self._file)
-            if jump_ms := clock.jump_ms():
-                self._follow_jump(clock, jump_ms)
-        except sqlite3.Error as error:
-            self._on_file_error(error)
-        return self._clock.now_ms() if self._clock else self._file.end_ms
-
-    def _follow_jump(self, clock: FileClock, jump_ms: int) -> None:
-        self._file.end_span()
-        clock.follow_jump()
-        text = f"this computer's clock has jumped by {jump_ms / 1000:+.0f} s"
-        self._file.event(clock.now_ms(), "clock", text)
-
-    def _commit_if_due(self) -> None:
-        file = self._file
-        if clock_ms() < self._commit_ms:
-            return
-        self._commit_ms = clock_ms() + COMMIT_MS
-        if file.span_ms != self._forgotten_span_ms:
-            self._forgotten_span_ms = file.span_ms
-            file.forget(self._kept_ms)
-        file.commit()
-        # On a disk that is nearly full, a short span may succeed.
-        if file.span_ms is not None and file.end_ms - file.span_ms >= _RECORDING_MS:
-            self.is_recording = True
-            self._file_error = ""
-            self._note_trouble("")
-
-    def _on_file_error(self, error: sqlite3.Error) -> None:
-        self._roll_back()
-        self.is_recording = False
-        self._file_error = str(error)
-        self._note_trouble(
-            f"cannot write {self._file.path}: {error}. It keeps what it has, and has a gap until"
-            " this works again"
-        )
-
-    def _end(self) -> None:
-        with contextlib.suppress(sqlite3.Error):
-            self._file.end_span()
-        self._roll_back()
-
-    def _roll_back(self) -> None:
-        with contextlib.suppress(sqlite3.Error):  # The disk may fail to read too.
-            self._file.roll_back()
+    def _save_messages(self, is_last: bool = False) -> None:
+        if self._messages:
+            self._recorder.keep(SUBJECT, self._messages.to_save(is_last))
 
     def _note_trouble(self, trouble: str) -> None:
         if trouble != self._trouble:

@@ -11,7 +11,7 @@ from raftnow.client.protocol.requests import DONE, Command, ReadRequest
 from raftnow.raft.wire.message import STALE
 from raftnow.tools.admin.history import clock
 from raftnow.tools.admin.history.database import Fact, Writer
-from raftnow.tools.admin.monitor.observations import Observation
+from raftnow.tools.admin.monitor.event_finder import Observation
 
 ASK_MS = 10_000
 _SUBJECT = "time_of_day"  # Its fact is the Unix time, in s, that a monitor has set last.
@@ -21,9 +21,14 @@ _AHEAD_MS = 2000  # The file's end may be this far ahead of a clock that is righ
 
 
 class TimeSetter:
-    """Sets the time through `link`, unless this host's clock is behind the end of `file`."""
+    """Sets the time through `link`, unless this host's clock is behind what `file` had before.
+
+    Attributes:
+        is_withholding: True while the cluster needs the time, and does not get it for that reason.
+    """
 
     def __init__(self, link: Link, file: Writer) -> None:
+        self.is_withholding = False
         self._link = link
         self._file = file
         self._own_s = int(file.facts.get(_SUBJECT, Fact()).state or 0)
@@ -72,7 +77,8 @@ class TimeSetter:
         self._asks_all = not times
 
         wall_ms = clock.wall_ms()
-        if must_set and wall_ms >= self._file.end_ms - _AHEAD_MS:
+        self.is_withholding = must_set and wall_ms < self._file.opened_end_ms - _AHEAD_MS
+        if must_set and not self.is_withholding:
             # The clock may be in a year that nodes do not know, or they may just have gone.
             with contextlib.suppress(ValueError):
                 self._command = self._link.client.set_time(wall_ms / 1000, self._link.now_ms())

@@ -121,6 +121,7 @@ class Node:
     read_confirmed: bool = False
     applied_index: int | None = None
     uptime_s: int | None = None
+    boot: str | None = None  # It changes at each restart.
     free_kb: int | None = None
     lowest_free_kb: int | None = None
     is_low_on_memory: bool = False
@@ -562,6 +563,7 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
         role=UNREACHABLE if node.unreachable else node.role_name,
         applied_index=node.last_applied,
         uptime_s=node.uptime_s,
+        boot=f"{node.incarnation}/{node.epoch}" if node.incarnation else None,
         free_kb=node.free_kb,
         lowest_free_kb=node.lowest_free_kb,
         is_low_on_memory=node.is_low_on_memory,

@@ -1,10 +1,12 @@
-"""What the monitor sees. The history and the owner's messages are both made from this."""
+"""The record of one thing that can be wrong."""
 
 from typing import NamedTuple
 
+NODE = "\0"  # No printable text has this character.
 
-class Notice(NamedTuple):
-    """What the owner may be told. It leaves the house, so it has no text of an app's error.
+
+class Condition(NamedTuple):
+    """The present state of a subject, such as a node or a check.
 
     Attributes:
         state: What is wrong, or "" if nothing is. Only a change of it is told.
@@ -12,7 +14,9 @@ class Notice(NamedTuple):
         hold_ms: The state counts once it is seen again after this long, with no other between.
         node: Takes the place of NODE in `text`, so that several nodes can share a line.
         group: Subjects that one cause makes fail together have this name, and share a budget.
-        is_value: True if `state` is a key's value, and so not a fault.
+        detail: Follows `text` when the fault begins, but not in a report.
+        is_crash: True if an app has failed.
+        is_reported: False if it is no fault of the cluster, so that no report repeats it.
     """
 
     state: str
@@ -20,17 +24,6 @@ class Notice(NamedTuple):
     hold_ms: int = 0
     node: str = ""
     group: str = ""
-    is_value: bool = False
-
-
-NODE = "\0"  # No printable text has this character.
-
-
-class Observation(NamedTuple):
-    """The `state` of `subject`. If that is new and there is a `text`, it is an event of `kind`."""
-
-    subject: str
-    state: str | int
-    kind: str = ""
-    text: str = ""
-    notice: Notice | None = None
+    detail: str = ""
+    is_crash: bool = False
+    is_reported: bool = True

@@ -1,39 +1,66 @@
-"""Observes what happens to the cluster: its leaders, nodes, locks, apps and health.
+"""Finds what happens to the cluster: its leaders, nodes, locks, apps and health.
 
 Each event is a change of a fact that the file remembers. So neither a reconnection nor a restart of
 the monitor repeats one.
 """
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
 from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.protocol import queries
+from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.neighbours import COMPARED_MS
 from raftnow.client.text.printing import duration_text, node_label
 from raftnow.client.text.store_text import value_text
 from raftnow.raft.wire.message import STALE
 from raftnow.tools.admin.history.database import Fact, Writer
-from raftnow.tools.admin.monitor import problems
-from raftnow.tools.admin.monitor.observations import NODE, Notice, Observation
-from raftnow.tools.admin.status.report import Report
+from raftnow.tools.admin.history.queries import Subject
+from raftnow.tools.admin.monitor.messages import wording
+from raftnow.tools.admin.monitor.messages.condition import NODE, Condition
+from raftnow.tools.admin.status.report import HEALTHY, Report
 
 # A node is gone once others have been heard without it for this long, and the leader does not hear
 # it either. If the link had failed, no node would be heard.
 GONE_MS = 5000
 AWAY_MS = 60_000  # The owner is not told of a node that returns sooner, as in an update.
 _BACK_MS = 5000  # The owner is told of a return once the node has stayed for this long.
+_HELD_MS = 3 * AWAY_MS  # A lock's holder is remembered until its absence has been told.
 _QUIET_MS = 2000  # After this long without any frame, the link may have failed.
 _ROUND_TRIP_MS = 200  # Two answers may be this much closer together than their requests.
 _LATE_S = 10  # An event says how long ago a node has started, if that is more than this.
 _SLOW_CLOCK = 0.99  # A node's clock runs at least this fast.
 
 
+class Crashed(NamedTuple):
+    """A node whose crash the monitor has found in its log."""
+
+    node_id: int
+    label: str
+
+
+class Observation(NamedTuple):
+    """The `state` of `subject`. If that is new and there is a `text`, it is an event of `kind`.
+
+    The owner's messages are made of the `condition`, and of which node has `crashed`. The history
+    keeps `about` beside the event, or else the subject and its state.
+    """
+
+    subject: str
+    state: str | int
+    kind: str = ""
+    text: str = ""
+    condition: Condition | None = None
+    about: Subject | None = None
+    crashed: Crashed | None = None
+
+
 def record(file: Writer, at_ms: int, seen: Observation) -> None:
     if file.note(at_ms, seen.subject, seen.state) and seen.text:
-        file.event(at_ms, seen.kind, seen.text)
+        file.event(at_ms, seen.kind, seen.text, seen.about or Subject(seen.subject, seen.state))
 
 
 def health(report: Report) -> Observation:
@@ -41,7 +68,8 @@ def health(report: Report) -> Observation:
     found = report["problems"]
     state = " ".join([report["state"], *(problem["check"] for problem in found)])
     text = "; ".join([report["state"], *(problem["message"] for problem in found)])
-    return Observation("health", state, "health", text)
+    about = Subject("health", "" if state == HEALTHY else state)
+    return Observation("health", state, "health", text, about=about)
 
 
 def firmware(report: Report) -> Iterator[Observation]:
@@ -50,13 +78,15 @@ def firmware(report: Report) -> Iterator[Observation]:
         if node.firmware and not node.firmware.is_on_trial:
             state = node.firmware.digest
             text = f"{node.label} runs the firmware {state}"
-            notice = Notice("", f"new firmware runs on {NODE}", node=node.label, group="firmware")
+            condition = Condition(
+                "", f"new firmware runs on {NODE}", node=node.label, group="firmware"
+            )
             if node.firmware.is_rolled_back:
                 state += " again"
                 text += " again: its update was rolled back"
                 told = f"the new firmware failed on {NODE}, and was rolled back"
-                notice = notice._replace(state="rolled back", text=told)
-            yield Observation(f"firmware/{node.id}", state, "node", text, notice)
+                condition = condition._replace(state="rolled back", text=told)
+            yield Observation(f"firmware/{node.id}", state, "node", text, condition)
 
 
 class EventFinder:
@@ -75,6 +105,7 @@ class EventFinder:
         self._led_ms = 0  # when there last was a leader that might tell
         self._distant_ms: dict[int, int] = {}  # when each node was last known to reach others
         self._held_ms: dict[tuple[int, str], int] = {}  # when (node, lock) was last in the store
+        self._known_ids: set[int] = set()  # of all nodes that have been members
 
     def take_boards(self, cluster: ClusterConfig) -> None:
         """Learn the nodes' names, and which of them may sleep."""
@@ -115,12 +146,15 @@ class EventFinder:
 
     def locks(self, holders: Mapping[str, int]) -> Iterator[Observation]:
         """Yield the holder of each lock that is held now, or has been."""
+        now_ms = self._link.now_ms()
+        self._held_ms = {held: ms for held, ms in self._held_ms.items() if now_ms - ms < _HELD_MS}
         for name in sorted({*holders, *self._noted("lock/")}):
             if name in holders:
-                self._held_ms[holders[name], name] = self._link.now_ms()
-            # The history stores this wording, and `output.fold_locks` reads it.
-            text = f"{self._holder(name, holders)} holds the lock {name}"
-            yield Observation(f"lock/{name}", holders.get(name, ""), "lock", text)
+                self._held_ms[holders[name], name] = now_ms
+            holder, state = self._holder(name, holders), holders.get(name, "")
+            about = Subject(f"lock/{name}", state, holder if state else "")
+            text = f"{holder} holds the lock {name}"
+            yield Observation(about.name, state, "lock", text, about=about)
 
     def _holder(self, lock: str, holders: Mapping[str, int]) -> str:
         return self.label(holders[lock]) if lock in holders else "nobody"
@@ -137,45 +171,47 @@ class EventFinder:
         distant = self._distant_nodes()
         for node_id in model.members:
             node, label = model.nodes.get(node_id), self.label(node_id)
-            if node and node.app_error is not None:
-                yield from self._app(node, node.app_error, label)
+            if node and node.app_status:
+                yield from self._app(node, node.app_status, label)
 
             subject = f"node/{node_id}"
             if node_id in self.sleepers:  # It would go, return and start all day.
                 text = f"{label} is allowed to be offline"
-                yield Observation(subject, "", "node", text, Notice("", text))
+                yield Observation(subject, "", "node", text, Condition("", text))
                 continue
             if node_id in distant or (node and not node.unreachable):
                 text = f"{label} is back"
-                yield Observation(subject, "", "node", text, Notice("", text, _BACK_MS))
+                yield Observation(subject, "", "node", text, Condition("", text, _BACK_MS))
             elif self._is_gone(node_id, node):
                 text = f"{label} is unreachable"
-                notice = Notice("gone", text + self._successors(node, holders), AWAY_MS)
-                yield Observation(subject, "gone", "node", text, notice)
+                condition = Condition("gone", text, AWAY_MS, detail=self._successors(node, holders))
+                yield Observation(subject, "gone", "node", text, condition)
             if node and node.uptime_s is not None:
                 yield self._start(node, node.uptime_s, label, at_ms)
         if model.members and holders is not None:
             yield from self._former_members()
 
-    def _app(self, node: NodeState, app_error: str, label: str) -> Iterator[Observation]:
+    def _app(self, node: NodeState, app: AppStatus, label: str) -> Iterator[Observation]:
+        app_error = node.app_error or ""
         text = f"{label}: {app_error or 'its app has no error any more'}"
         # A silent node's last word confirms nothing.
-        notice = None if node.unreachable else problems.of_app(label, app_error)
-        yield Observation(f"app/{node.node_id}", app_error, "app", text, notice)
-        if notice:
-            rollback = problems.of_rollback(label, app_error)
-            yield Observation(f"rollback/{node.node_id}", "", notice=rollback)
+        condition = None if node.unreachable else wording.of_app(label, app)
+        yield Observation(f"app/{node.node_id}", app_error, "app", text, condition)
+        if condition:
+            rollback = wording.of_rollback(label, app)
+            yield Observation(f"rollback/{node.node_id}", "", condition=rollback)
 
     def _former_members(self) -> Iterator[Observation]:
         """End the faults of the nodes that have been removed."""
-        for kind in "node", "app":
-            for node_id in sorted(
-                set(map(int, self._noted(f"{kind}/"))) - self._model.members.keys()
-            ):
-                text = f"{self.label(node_id)} is no longer a member"
-                yield Observation(f"{kind}/{node_id}", "", kind, text, Notice("", text, _BACK_MS))
-                if kind == "app":
-                    yield Observation(f"rollback/{node_id}", "", notice=Notice("", text, _BACK_MS))
+        members = self._model.members.keys()
+        self._known_ids.update(members, map(int, self._noted("node/") | self._noted("app/")))
+        for node_id in sorted(self._known_ids - members):
+            text = f"{self.label(node_id)} is no longer a member"
+            ended = Condition("", text, _BACK_MS)
+            for kind in "node", "app":
+                yield Observation(f"{kind}/{node_id}", "", kind, text, ended)
+            for kind in "rollback", "firmware":
+                yield Observation(f"{kind}/{node_id}", "", condition=ended)
 
     def _successors(self, node: NodeState | None, holders: Mapping[str, int] | None) -> str:
         """Return a sentence on each lock that `node` held when it fell silent."""

@@ -1,4 +1,4 @@
-"""One link to a cluster, and all that the monitor observes through it. It writes nothing."""
+"""One link to a cluster, and all that the monitor learns through it. It writes nothing."""
 
 from typing import NamedTuple
 
@@ -12,10 +12,9 @@ from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.tools.admin.history.database import Writer
 from raftnow.tools.admin.monitor.agreement import Agreement
 from raftnow.tools.admin.monitor.crash_logs import CrashLogs
-from raftnow.tools.admin.monitor.events import EventFinder
-from raftnow.tools.admin.monitor.observations import Observation
+from raftnow.tools.admin.monitor.event_finder import EventFinder, Observation
+from raftnow.tools.admin.monitor.store_follower import GAP_MS, Change, StoreFollower
 from raftnow.tools.admin.monitor.time_setter import TimeSetter
-from raftnow.tools.admin.monitor.values import GAP_MS, Change, StoreFollower
 
 
 class Step(NamedTuple):
@@ -27,10 +26,11 @@ class Step(NamedTuple):
     store: Store | None  # None unless a quorum has just confirmed it
     valid_ms: int  # for how much longer that confirmation counts
     is_newly_confirmed: bool  # True about once a second
+    withholds_time: bool  # as in TimeSetter
 
 
-class Observer:
-    """Observes `cluster`, and compares it with the facts in `file`. Raises UserError.
+class ClusterFollower:
+    """Follows `cluster`, and compares it with the facts in `file`. Raises UserError.
 
     With `sets_time`, it also gives the cluster the time of day when that has none.
     """
@@ -39,7 +39,9 @@ class Observer:
         self._model = Model()
         self._agreement = Agreement(self._model)
         self.link = Link.to(cluster, self._on_frame)
-        self.follower = StoreFollower(self.link, self._model, self._agreement, cluster.bytes_max)
+        self.store_follower = StoreFollower(
+            self.link, self._model, self._agreement, cluster.bytes_max
+        )
         self.finder = EventFinder(cluster, self.link, self._model, file)
         self._crash_logs = CrashLogs(self.link, self._model, file, self.finder)
         self._time_setter = TimeSetter(self.link, file) if sets_time else None
@@ -58,7 +60,7 @@ class Observer:
 
     def step(self, at_ms: int) -> Step:
         """Poll the link, without blocking. `at_ms` is the file's time."""
-        model, follower, finder = self._model, self.follower, self.finder
+        model, follower, finder = self._model, self.store_follower, self.finder
         self.link.poll()
         now_ms = self.link.now_ms()
         model.tick(now_ms)
@@ -83,7 +85,8 @@ class Observer:
 
         valid_ms = (follower.confirmed_ms or 0) + GAP_MS - now_ms
         is_newly_confirmed = follower.confirmed_ms != last_confirmed_ms
-        return Step(now_ms, seen, changes, store, valid_ms, is_newly_confirmed)
+        withholds_time = bool(self._time_setter and self._time_setter.is_withholding)
+        return Step(now_ms, seen, changes, store, valid_ms, is_newly_confirmed, withholds_time)
 
     def _take_commits(self) -> list[Observation]:
         """Date the commits that were overheard since the last step, and return the pushes."""
@@ -91,7 +94,7 @@ class Observer:
         pushes: list[Observation] = []
         for event in model.events_after(self._event_count):
             if event.kind == COMMIT:
-                self.follower.commit_ms[event.index] = event.at_ms
+                self.store_follower.commit_ms[event.index] = event.at_ms
                 if event.brief and event.index in model.metadata_labels:
                     pushes += self.finder.push(event.index, event.brief)
         self._event_count = model.event_count
