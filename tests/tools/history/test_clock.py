@@ -77,7 +77,7 @@ def test_first_hour_keeps_its_durations_however_the_clock_jumps(host, seed):
     assert max(map(abs, host.errors_ms())) <= 5000
 
 
-def test_clock_that_stood_still_in_a_power_cut_is_corrected_at_any_time(host):
+def test_clock_that_stood_still_in_a_power_cut_is_corrected_hours_later(host):
     host.boot_ms = host.true_ms - 30_000
 
     host.monitor((-7 * DAY_MS, 5 * HOUR_MS), (0, HOUR_MS), (DAY_MS, HOUR_MS))

@@ -30,7 +30,10 @@ def phone():
         ("ntfys://me:tu@li.p/x@home.example/garden", "%40"),
         ("json://me:12/tulip@home.example/", "%40"),
         ("json://tulip:99999/", "port"),
-        ("mailtos://me:pw@home.example/tulip", "e-mail address"),
+        ("mailtos://me:pw@home.example/tulip", "no valid recipient"),
+        ("tgram://123456:ABCdef/tulip!", "no valid recipient"),
+        ("json://me:p@ss.word/tulip@home.example/", "%40"),
+        ("ntfys://me:12/tulip==@home.example/garden", "%40"),
     ],
 )
 def test_url_that_cannot_work_as_it_reads_is_refused_and_not_shown(url, problem):

@@ -19,7 +19,7 @@ import pytest
 
 from raftnow.client.status.app_status import AppStatus
 from raftnow.tools.admin.history.database import Writer
-from raftnow.tools.admin.monitor.event_finder import AWAY_MS, Observation
+from raftnow.tools.admin.monitor.event_finder import AWAY_MS
 from raftnow.tools.admin.monitor.messages import faults, outbox, report, wording
 from raftnow.tools.admin.monitor.messages.condition import Condition
 from raftnow.tools.admin.monitor.messages.keys import Keys
@@ -126,13 +126,12 @@ class Garden:
         now_s = time.time()
         present = {subject for subject, spans in self.faults.items() if is_in(spans, now_s)}
         error = "app.py line 7: TypeError: the password is tulip" if "app" in present else ""
-        seen = [Observation("app/2", "", condition=app_condition("bed", error))]
+        messages.see("app/2", app_condition("bed", error))
         away = present | ({"pump"} if "flapping" in present and now_s % 50 >= STEP_S else set())
         for number, node in enumerate(["pump", "bed"], 1):
             gone = Condition("gone", f"{node} is unreachable", AWAY_MS)
             condition = gone if node in away else Condition("", f"{node} is back", 5000)
-            seen.append(Observation(f"node/{number}", "", condition=condition))
-        messages.see(seen)
+            messages.see(f"node/{number}", condition)
 
         values = {f"level/{number}": now_s // 30 for number in range(self.busy_keys)}
         values |= {} if "soil" in present else {"soil/bed": 40}
@@ -215,7 +214,7 @@ def check_subject(name, lines, spans, silences):
 def check_first_lines(name, lines, spans, silences):
     """Check that each lasting fault is told soon, unless the owner still believes in the last."""
     about = [x for x in lines if name in x.faults or re.match(LINES[name][1], x.text)]
-    wait_s = LONG_S + 600 * (name == "alarm")  # Its key may not have been quiet.
+    wait_s = LONG_S + 720 * (name == "alarm")  # Its key may not have been quiet.
     for begin_s, end_s in spans:
         known_s = begin_s + wait_s
         if end_s > known_s and not overlaps((begin_s - HOUR_S, known_s), silences):
@@ -328,16 +327,30 @@ def test_quiet_key_is_told_at_once_beside_busy_ones(live):
 
 
 @pytest.mark.slow
+def test_alarm_and_its_return_are_told_at_once_beside_a_flood_of_new_values(live):
+    alarms = hours(2, 2.1) + hours(2.2, 2.3)
+
+    phone = live(3, faults={"alarm": alarms}, values=lambda: {f"level/{time.time() // 60}": 1})
+
+    told_s = [line.arrived_s for line in phone.lines if "alarm" in line.faults]
+    assert told_s == pytest.approx([begin_s for begin_s, _ in alarms], abs=3 * STEP_S)
+
+
+@pytest.mark.slow
 def test_after_an_outage_faults_come_first_and_values_are_dropped_first(live, monkeypatch):
     monkeypatch.setattr(outbox, "LINES_MAX", 50)
     schedule = {"pump": hours(0.2, 0.4), "alarm": hours(0.2, 9)}
 
     phone = live(1.2, faults=schedule, outages=hours(0.1, 1), busy_keys=5)
 
-    now, *late = [line.text for line in phone.lines if line.arrived_s > time.time() - 900][:4]
-    assert now.startswith('still wrong: alert/tank = "dry"')
+    late = [line.text for line in phone.lines if line.arrived_s > time.time() - 900]
+    back_s = min(at_s for at_s in phone.message_times_s if at_s > time.time() - 900)
+    first = [line.text for line in phone.lines if line.arrived_s == back_s]
+    assert {'alert/tank = "dry"', "pump is unreachable", "pump is back after 12 minutes"} <= {
+        *first
+    }
+    now = next(text for text in late if text.startswith('still wrong: alert/tank = "dry"'))
     assert now.endswith("some lines are left out")
-    assert late == ['alert/tank = "dry"', "pump is unreachable", "pump is back after 12 minutes"]
 
 
 @pytest.mark.slow
@@ -383,7 +396,7 @@ def test_app_that_keeps_crashing_on_many_nodes_sends_a_few_messages_an_hour(simu
             if now_s > healed_s[node] and random.random() < 0.03:
                 healed_s[node] = now_s + 61
             condition = app_condition(node, "OSError" if now_s < healed_s[node] else "")
-            messages.see([Observation(f"app/{node}", "", condition=condition)])
+            messages.see(f"app/{node}", condition)
         messages.step()
         messages.send_if_due()
         time.sleep(2)

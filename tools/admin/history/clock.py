@@ -4,14 +4,14 @@ It follows this host's clock, unless that is behind the file: durations then sta
 are late. A clock may be wrong at first, as a Raspberry Pi has none of its own until it reaches a
 time server. So a jump of the clock may give new dates to rows of this monitor, but to no others:
 
-1. While the clock is in doubt, all of them follow it. That is for the first hour, or until its
-   first jump if it has stood still while this host was off.
+1. While the clock is in doubt, all of them follow it. That is for the first hour, or for up
+   to two days until its first jump, if it has stood still while this host was off.
 2. Later, a jump forwards leaves a gap, and a jump back can only close that gap.
 """
 
 from raftnow.client.connection.link import clock_ms
 from raftnow.tools.admin.history.database import Writer
-from raftnow.tools.admin.history.times import HOUR_MS, MINUTE_MS, wall_ms
+from raftnow.tools.admin.history.times import DAY_MS, HOUR_MS, MINUTE_MS, wall_ms
 
 _JUMP_MS = 2000
 _BOOT_MS = 10 * MINUTE_MS  # A monitor that starts with its host does so within this time.
@@ -47,7 +47,8 @@ class FileClock:
         """Go on from the clock's new time. No span may be open."""
         now_ms = max(self.now_ms(), self._file.end_ms)
         error_ms = wall_ms() - now_ms
-        is_in_doubt = self._has_stood_still or clock_ms() - self._started_ms < HOUR_MS
+        doubt_ms = 2 * DAY_MS if self._has_stood_still else HOUR_MS
+        is_in_doubt = clock_ms() - self._started_ms < doubt_ms
         if is_in_doubt or (self._has_gap and error_ms < 0):
             room = self._file.room_at(self._movable_ms)
             by_ms = int(max(error_ms, -max(room.free_ms, 0)))  # They stay after the older rows.

@@ -14,7 +14,6 @@ from raftnow.client.connection.link import Link
 from raftnow.client.observer.state.model import Model
 from raftnow.client.operations.logs import CRASH, SILENT_MS, Line, LogFollower
 from raftnow.client.text.printing import printable
-from raftnow.firmware.board.crashes import restart_entry
 from raftnow.tools.admin.history.database import Fact, Writer
 from raftnow.tools.admin.history.queries import Subject
 from raftnow.tools.admin.history.times import local
@@ -28,7 +27,7 @@ _TURNS_MAX = (
 )
 _START = re.compile(r"^start \d+, \d+ ms, after [a-z -]+: ")
 _APP_FAILURE = re.compile(r"\S+ \((version \w+|the flashed version)\): ")
-_RESTART = restart_entry("") or ""  # The firmware has restarted on purpose, and logs why.
+_PUSH_RESTART = re.compile(r"restarts: the app \w+ Bluetooth's memory")
 _FRAME = re.compile(r'  File "([^"]*)", line (\d+)')
 
 
@@ -147,7 +146,7 @@ class CrashLogs:
 
             label = self._finder.label(node_id)
             text = printable(f"{label} logged {_when(head)}: {what}{_where(details)}")
-            is_news = f"boot/{node_id}" in self._followed and not what.startswith(_RESTART)
+            is_news = f"boot/{node_id}" in self._followed and not _PUSH_RESTART.match(what)
             crashed = Crashed(node_id, label) if is_news else None
             yield Observation(
                 subject, state, "crash", text, None, Subject(subject, digest), crashed

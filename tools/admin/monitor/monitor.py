@@ -202,7 +202,11 @@ class Monitor:
                 self._failed_ms = self._failed_ms | {condition.node: clock_ms()}
 
     def _tell(self, messages: Messages, step: Step) -> None:
-        messages.see(step.observations)
+        for seen in step.observations:
+            if seen.condition:
+                messages.see(seen.subject, seen.condition)
+            if seen.crashed:
+                messages.see_crash(*seen.crashed)
         for change in step.changes:
             messages.see_values(change.store.values, change.may_skip)
         if step.store and step.is_newly_confirmed:

@@ -5,7 +5,6 @@ answer. So this module listens in on the HTTP answers, and on the errors that Ap
 """
 
 import logging
-import re
 import socket
 import ssl
 import sys
@@ -27,20 +26,18 @@ _ERRORS = {
     ssl.SSLError: "TLS fails",
 }
 _ESCAPES = "In a user or a password, write @ : / ? # % as %40 %3A %2F %3F %23 %25"
-# Matches an @ after what Apprise takes for the host, unless it begins a name or is in an option.
-_LATER_AT = re.compile(r"[^@/?#]*:[^@/?#]*@[^/?#]*@|[^/?#]*:[^/?#]*[/?#][^=]*[^/=]@")
 
 _causes: list[str] = []  # of the present message's failure. Only one is sent at a time.
 
 
-def _redirect_target(session: requests.Session, answer: requests.Response) -> str | None:
+def _redirect_target(self: requests.Session, resp: requests.Response) -> str | None:
     """Note an HTTP failure. Follow no redirect that turns a POST into a GET, without its text."""
-    status = answer.status_code
-    if answer.is_redirect and (status in (307, 308) or answer.request.method == "GET"):
-        return _usual_redirect_target(session, answer)
+    status = resp.status_code
+    if resp.is_redirect and (status in (307, 308) or resp.request.method == "GET"):
+        return _usual_redirect_target(self, resp)
     if status >= HTTPStatus.MULTIPLE_CHOICES:
         name = f" ({HTTPStatus(status).phrase})" if status in HTTPStatus else ""
-        advice = ", so give the address that it redirects to" if answer.is_redirect else ""
+        advice = ", so give the address that it redirects to" if resp.is_redirect else ""
         _causes.append(f"the server answers with HTTP {status}{name}{advice}")
     return None
 
@@ -105,20 +102,23 @@ class AppriseService:
 def _problem_with(url: str, service: NotifyBase) -> str:
     """Return why `service`, which Apprise has made of `url`, is not what the owner wants, or ""."""
     name, address = str(service.service_name), url.partition("://")[2]
-    host = service.host or ""
-    # Some services have an address as their recipient, but then their host is a real one.
-    is_real_host = name != "ntfy" and ("." in host or host == "localhost")
-    if _LATER_AT.match(address) and not is_real_host:
+    targets = getattr(service, "targets", None)
+    location, _, options = address.partition("?")
+    server, *path = location.split("/")
+    # A sign in the password may have ended it too early. But a recipient may have an @ too.
+    rest = [*path, options.partition("=")[0]]
+    has_later_at = any("@" in part[1:] and part not in str(targets) for part in rest)
+    if ":" in server and (has_later_at or server.count("@") > 1 or "#" in server):
         return f"has an @ after what would be its server. {_ESCAPES}"
     if not 0 <= (service.port or 0) < 1 << 16:
         return "has a port above 65535"
     if len(service) > 1:  # The failure of one would repeat the message at the others.
         return "has several recipients: give one, or a group"
-    if name == "E-Mail" and not getattr(service, "targets", None):
-        return "has no valid e-mail address as its recipient"
+    if not targets and (name == "E-Mail" or (name == "Telegram" and any(path))):
+        return "has no valid recipient"
     if name == "ntfy":
         # Without a server and a topic, Apprise takes what it finds for a topic on ntfy.sh.
-        is_meant = host or address.lower().startswith("ntfy.sh/") or "mode=cloud" in address
+        is_meant = service.host or address.lower().startswith("ntfy.sh/") or "mode=cloud" in address
         if not (is_meant and getattr(service, "topics", None)):
             return (
                 "needs a server and a topic, as in ntfys://ntfy.sh/TOPIC. A topic has up to 64"

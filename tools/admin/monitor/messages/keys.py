@@ -66,7 +66,9 @@ class Keys:
             is_alarm = key in self.alarms
             # An earlier monitor's line about an alarm may never have arrived.
             if old.get(key) != self._values.get(key) or (is_alarm and key not in old_alarms):
-                text = lines.get(key) or _deletion(key, old[key])
+                has_ended = not is_alarm and key in old and _is_alarm(key, old[key])
+                text = _end(key, old[key]) if has_ended else lines.get(key)
+                text = text or f"{key_label(key)} is deleted"
                 changes.append(KeyChange(key, text, self._note_change(key), is_alarm))
         return changes
 
@@ -93,9 +95,7 @@ def _is_alarm(key: Key, text: str) -> bool:
     return key.startswith(ALERT) and text not in _NO_ALARM
 
 
-def _deletion(key: Key, last_text: str) -> str:
-    if not _is_alarm(key, last_text):
-        return f"{key_label(key)} is deleted"
+def _end(key: Key, last_text: str) -> str:
     is_string = last_text.startswith('"')
     return f"over: {last_text[1:-1]}" if is_string else f"over: {key_label(key)} = {last_text}"
 

@@ -2,7 +2,7 @@
 
 import json
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from datetime import timedelta, tzinfo
 from typing import NamedTuple, Protocol
 
@@ -10,7 +10,6 @@ from raftnow.client.connection.link import clock_ms
 from raftnow.client.text.store_text import Key, Value
 from raftnow.tools.admin.history.database import Fact, Writer
 from raftnow.tools.admin.history.times import wall_ms
-from raftnow.tools.admin.monitor.event_finder import Observation
 from raftnow.tools.admin.monitor.messages import report, wording
 from raftnow.tools.admin.monitor.messages.condition import Condition
 from raftnow.tools.admin.monitor.messages.faults import Faults
@@ -24,6 +23,7 @@ _TROUBLE_MS = 100_000  # The owner is told of the monitor's own trouble if it la
 # The first report waits this long, in which a dead node shows. It also waits for `status`.
 _FIRST_LOOK_MS = 8000
 _FIRST_LOOK_MAX_MS = 30_000
+_STATUS_MS = 180_000  # A report of `status` is not current after three of its runs.
 _RETRY_MS = 10_000  # It doubles with each failure.
 _RETRY_MAX_MS = 300_000
 
@@ -77,20 +77,24 @@ class Messages:
         self._started_ms = clock_ms()
         self._is_first_look = True  # What is wrong meanwhile goes into the first report.
         self._status: status.Report | None = None
+        self._status_ms = 0
+        self._has_values = False
         self._saved = "", -1  # as text, and the outbox's revision in it
         self._failure = ""
         self._pause_ms = 0
         self._retry_ms = 0
 
-    def see(self, observations: Iterable[Observation]) -> None:
+    def see(self, subject: str, condition: Condition) -> None:
         with self._lock:
-            for seen in observations:
-                if seen.condition:
-                    self._see(seen.subject, seen.condition)
-                if seen.crashed and not self._restart_finder.has_self_test:
-                    self._report.counts[report.LOGGED_CRASHES] += 1
-                    if not self._has_failed_app(seen.crashed.node_id):
-                        self._crashes.add(seen.crashed.label)
+            self._see(subject, condition)
+
+    def see_crash(self, node_id: int, label: str) -> None:
+        """Take a crash that was found in a node's log."""
+        with self._lock:
+            if not self._restart_finder.has_self_test:
+                self._report.counts[report.LOGGED_CRASHES] += 1
+                if not self._has_failed_app(node_id):
+                    self._crashes.add(label)
 
     def _see(self, subject: str, condition: Condition) -> None:
         if self._is_first_look:
@@ -106,15 +110,17 @@ class Messages:
         with self._lock:
             self._report.counts[report.SKIPS] += may_skip and self._keys.watches_any
             for change in self._keys.changes(values):
-                if not (self._is_first_look and change.raises_alarm):
+                if self._has_values or not (self._is_first_look and change.raises_alarm):
                     self._outbox.add_change(change)
+            self._has_values = True
             for subject, condition in self._keys.conditions(values):
                 self._see(subject, condition)
 
     def see_status(self, checked: status.Report) -> None:
         """Take a new report. The same one must not come twice, as it would confirm itself."""
         with self._lock:
-            self._status = checked
+            self._forget_old_status()
+            self._status, self._status_ms = checked, clock_ms()
             self._saved = "", -1
             self._report.counts[report.GAPS] += checked["state"] == status.UNKNOWN
             faults = self._faults
@@ -123,7 +129,12 @@ class Messages:
             for node in self._restart_finder.find(checked):
                 if not self._has_failed_app(node.id):
                     self._report.counts[report.RESTARTS] += 1
-                    self._restarts.add(node.label)
+                    self._restarts.add(node.label, ago_ms=1000 * (node.uptime_s or 0))
+
+    def _forget_old_status(self) -> None:
+        if self._status and clock_ms() - self._status_ms > _STATUS_MS:
+            self._status = None
+            self._report.counts[report.GAPS] += 1
 
     def see_trouble(self, part: str, trouble: str) -> None:
         """Take what is wrong with a `part` of the monitor, or "" if it works."""
@@ -168,7 +179,7 @@ class Messages:
 
         with self._lock:
             self._outbox.end_message(message, is_sent=not failure)
-            if first and not failure:
+            if message.has_report and not failure:
                 self._report.note_sent(counts)
                 for line in rest:
                     self._outbox.add_fault(line, "", clock_ms())
@@ -184,5 +195,6 @@ class Messages:
         wrong = self._faults.wrong() + alarms
         if self._is_first_look or not self._report.is_due(bool(wrong)):
             return []
+        self._forget_old_status()
         is_sure = self._status is not None and not self._faults.has_suspects()
         return self._report.lines(wrong, is_sure, self._status, self._outbox.width)

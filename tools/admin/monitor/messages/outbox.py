@@ -1,7 +1,8 @@
 """The lines that wait for the owner. Faults and alarms are sent first, and dropped last.
 
-A line about a watched key goes along with any message, but starts one only within a budget. That
-allows 204 messages in a day, which leaves room for faults in the 250 of ntfy.sh.
+A line about a watched key goes along with any message, but starts one only within a budget. Alarms
+have a reserve that nothing else can use. Together, that allows 204 messages in a day, which leaves
+room for faults in the 250 of ntfy.sh.
 """
 
 import itertools
@@ -12,7 +13,7 @@ from typing import Any, NamedTuple
 
 from raftnow.client.connection.link import clock_ms
 from raftnow.client.text.store_text import Key, shorten
-from raftnow.tools.admin.history.times import MINUTE_MS, local, wall_ms
+from raftnow.tools.admin.history.times import HOUR_MS, MINUTE_MS, local, wall_ms
 from raftnow.tools.admin.monitor.messages.budget import Budget
 from raftnow.tools.admin.monitor.messages.condition import NODE
 from raftnow.tools.admin.monitor.messages.keys import ALERT, KeyChange
@@ -22,10 +23,10 @@ LINES_MAX = 1000
 _KEY_LINES_MAX = 20  # of one key. The last one stands for all further changes.
 _DATED_MS = 180_000  # A line about something older than this begins with its date.
 _BURST = 20
-_INTERVAL_MS = 10 * MINUTE_MS
-# How many messages more may be sent for keys that were quiet. Faults use up at most half of them.
-_QUIET_DEBT = 40
-_FAULT_DEBT = 20
+_INTERVAL_MS = 12 * MINUTE_MS
+_QUIET_DEBT = 25  # A key that was quiet may overdraw the budget by this much,
+_QUIET_ALARM_DEBT = 10  # and the reserve by this much.
+_FAULT_DEBT = 2  # While faults fill the budget, keys only go along with them.
 _DATE_CHARACTERS = len(" (Mon 01 Jan 00:00): ")
 
 
@@ -53,15 +54,18 @@ class _Line:
 
     def rank(self) -> tuple[bool, bool, bool]:
         """Return a key that sorts the most important lines first."""
-        is_value = bool(self.key)
-        return is_value, is_value and not self.was_quiet, not self.key.startswith(ALERT)
+        return bool(self.key), self.is_plain_value(), bool(self.key) and not self.was_quiet
+
+    def is_plain_value(self) -> bool:
+        return bool(self.key) and not self.key.startswith(ALERT)
 
 
 class Message(NamedTuple):
-    """The `text` that is made of `lines`."""
+    """The `text` that is made of `lines`, and of a report if it `has_report`."""
 
     text: str
     lines: list[_Line]
+    has_report: bool
 
 
 class Outbox:
@@ -81,6 +85,7 @@ class Outbox:
         self._lines: list[_Line] = []
         self._sending: list[_Line] = []
         self._budget = Budget(_BURST, _INTERVAL_MS)
+        self._reserve = Budget(5, HOUR_MS)
 
     def to_save(self) -> dict[str, Any]:
         unsent = [(line.full_text(), line.node, line.unix_ms()) for line in self._lines]
@@ -116,38 +121,53 @@ class Outbox:
         """Keep LINES_MAX lines, and return True if there were more. Old values go first."""
         excess = len(self._lines) - LINES_MAX
         if excess > 0:
-            values_first = sorted(self._lines, key=lambda line: not _is_plain_value(line))
+            values_first = sorted(self._lines, key=lambda line: not line.is_plain_value())
             self._remove(values_first[:excess])
         return excess > 0
 
     def is_due(self) -> bool:
-        allows_any, allows_quiet = self._budget.allows(), self._budget.allows(_QUIET_DEBT)
         gathered_ms = clock_ms() - GATHER_MS
         return any(
-            (allows_any or not line.key or (allows_quiet and line.was_quiet))
-            and (line.added_ms is None or line.added_ms <= gathered_ms)
+            (line.added_ms is None or line.added_ms <= gathered_ms)
+            and (not line.key or self._fits_budget(line) or self._fits_reserve(line))
             for line in self._lines
         )
 
+    def _fits_budget(self, line: _Line) -> bool:
+        return self._budget.allows(_QUIET_DEBT if line.was_quiet else 0)
+
+    def _fits_reserve(self, line: _Line) -> bool:
+        debt = _QUIET_ALARM_DEBT if line.was_quiet else 0
+        return not line.is_plain_value() and self._reserve.allows(debt)
+
     def begin_message(self, report: str) -> Message:
-        """Return `report`, if that is not empty, and as many of the first lines as fit."""
-        head = [_Line(report, "", clock_ms(), clock_ms())] if report else []
-        order = {line: number for number, line in enumerate(head + self._lines)}
-        chosen = head
-        for line in sorted(self._lines, key=_Line.rank):
+        """Return as many of the most important lines as fit, with `report` unless that is empty.
+
+        The report is the last word on the faults, so it waits until their lines have all left.
+        """
+        last = _Line(report, "", clock_ms(), clock_ms())
+        waiting = [*self._lines, last] if report else self._lines
+        order = {line: number for number, line in enumerate(waiting)}
+        chosen: list[_Line] = []
+        for line in sorted(waiting, key=_Line.rank):
             more = sorted([*chosen, line], key=order.__getitem__)
             if chosen and len(self._text(more)) > self._characters_max:
                 break
             chosen = more
         self._sending = chosen
-        return Message(shorten(self._text(chosen), self._characters_max), chosen)
+        return Message(shorten(self._text(chosen), self._characters_max), chosen, last in chosen)
 
     def end_message(self, message: Message, is_sent: bool) -> None:
         self._sending = []
-        if is_sent:
-            is_for_keys = all(line.key for line in message.lines)
-            self._budget.use(_QUIET_DEBT if is_for_keys else _FAULT_DEBT)
-            self._remove(message.lines)
+        if not is_sent:
+            return
+        if not all(line.key for line in message.lines):
+            self._budget.use(_FAULT_DEBT)
+        elif any(map(self._fits_budget, self._lines)):
+            self._budget.use(_QUIET_DEBT)
+        else:
+            self._reserve.use(_QUIET_ALARM_DEBT)
+        self._remove(message.lines)
 
     def _remove(self, lines: Sequence[_Line]) -> None:
         gone = set(lines)
@@ -170,7 +190,3 @@ class Outbox:
             else:
                 rows.append((text, [line.node]))
         return "\n".join(text.replace(NODE, ", ".join(nodes)) for text, nodes in rows)
-
-
-def _is_plain_value(line: _Line) -> bool:
-    return bool(line.key) and not line.key.startswith(ALERT)

@@ -72,9 +72,9 @@ class Incidents:
         self._untold: Counter[str] = Counter()
         self._first_ms = 0
 
-    def add(self, label: str) -> None:
+    def add(self, label: str, ago_ms: int = 0) -> None:
         if not self._untold:
-            self._first_ms = clock_ms()
+            self._first_ms = clock_ms() - ago_ms
         self._untold[label] += 1
 
     def step(self, node_count: int) -> None:

@@ -85,14 +85,19 @@ def of_status(
             is_reported = check != "in_range"
             condition = Condition("failed", _text(problem), hold_ms, is_reported=is_reported)
             found.setdefault(subject, condition._replace(group=check))
-    return [*found.items(), *_passed(report, set(subjects) - found.keys())]
+    return [*found.items(), *_not_found(report, set(subjects) - found.keys(), present)]
 
 
-def _passed(report: Report, subjects: Collection[str]) -> Iterator[tuple[str, Condition]]:
-    for subject in sorted(subjects):
+def _not_found(
+    report: Report, subjects: Collection[str], present: Callable[[str], Condition]
+) -> Iterator[tuple[str, Condition]]:
+    distant = set(map(str, report.get("out_of_host_range", ())))
+    for subject in sorted(subject for subject in subjects if subject.startswith(_CHECK)):
         check, _, node = subject.removeprefix(_CHECK).partition("/")
-        if subject.startswith(_CHECK) and _has_run(check, node, report):
+        if _has_run(check, node, report) and (node not in distant or check in _ABSENCE_CHECKS):
             yield subject, Condition("", _ENDS.get(check, ""), CONFIRMED_MS, group=check)
+        elif node in distant:  # The report says that this node cannot be seen.
+            yield subject, present(subject)._replace(is_reported=False)
 
 
 def _text(problem: FailedCheck) -> str:
