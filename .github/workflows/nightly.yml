@@ -52,7 +52,7 @@ jobs:
         with:
           python-version: "3.x"
           check-latest: true
-      - run: pip install homeassistant paho-mqtt
+      - run: pip install homeassistant aiohasupervisor paho-mqtt
       - run: python -m tests.project.real_home_assistant
 
   newest-python:

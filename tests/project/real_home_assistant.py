@@ -1,7 +1,7 @@
 """Validation of the gateway's MQTT discovery messages with Home Assistant's own code.
 
-Run `python -m tests.project.real_home_assistant` with a Python that has `homeassistant` and
-`paho-mqtt`. Their dependencies differ from raftnow's, so CI runs it separately.
+Run `python -m tests.project.real_home_assistant` with a Python that has `homeassistant`,
+`aiohasupervisor` and `paho-mqtt`. They conflict with raftnow's pins, so CI runs it separately.
 """
 
 import asyncio
