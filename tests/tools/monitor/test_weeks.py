@@ -341,7 +341,7 @@ def test_after_an_outage_faults_come_first_and_values_are_dropped_first(live, mo
     monkeypatch.setattr(outbox, "LINES_MAX", 50)
     schedule = {"pump": hours(0.2, 0.4), "alarm": hours(0.2, 9)}
 
-    phone = live(1.2, faults=schedule, outages=hours(0.1, 1), busy_keys=5)
+    phone = live(1.2, faults=schedule, outages=hours(0.1, 1), busy_keys=60)
 
     late = [line.text for line in phone.lines if line.arrived_s > time.time() - 900]
     back_s = min(at_s for at_s in phone.message_times_s if at_s > time.time() - 900)
