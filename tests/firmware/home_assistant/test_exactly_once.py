@@ -50,9 +50,11 @@ def test_commands_whose_acknowledgements_are_lost_are_not_repeated():
 
 def test_value_with_a_low_id_is_never_repeated_after_a_later_one():
     testbed = new_testbed(last_id=REUSED_ID_MAX - 1)
+    writes = record_writes(testbed)
 
     fail_after(testbed, [("note", "n%d" % value) for value in range(12)])
 
+    assert len(set(writes[-12:])) == 12 and len(writes) <= 13
     assert testbed.leader().values == {"note": "n11"}
 
 

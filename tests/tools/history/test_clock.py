@@ -1,6 +1,7 @@
 """The file's time under a wrong clock, and what `--keep-days` deletes."""
 
 import contextlib
+import itertools
 import subprocess
 import sys
 from random import Random
@@ -140,12 +141,18 @@ def test_clock_of_1970_changes_no_older_row(host):
     assert errors_ms[-1] == 0
 
 
-def test_durations_stay_true_after_the_clock_is_set_back(host):
-    host.monitor((0, 2 * HOUR_MS), (-HOUR_MS, DAY_MS))
+def test_clock_that_was_ahead_since_the_start_is_corrected_at_any_time(host):
+    host.monitor((2 * HOUR_MS, 3 * DAY_MS), (0, HOUR_MS))
+
+    assert max(map(abs, host.errors_ms())) <= 2000
+
+
+def test_durations_stay_true_after_the_clock_is_set_back_too_far_for_that(host):
+    host.monitor((0, 2 * HOUR_MS), (-YEAR_MS, DAY_MS))
 
     errors_ms = host.errors_ms()
     assert errors_ms[:156] == 156 * [0]
-    assert len(set(errors_ms[156:])) == 1
+    assert {old - new for old, new in itertools.pairwise(errors_ms[156:])} == {600}
 
 
 def test_oldest_spans_are_deleted_once_the_others_are_long_enough(host):

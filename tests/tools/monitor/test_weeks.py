@@ -341,7 +341,12 @@ def test_after_an_outage_faults_come_first_and_values_are_dropped_first(live, mo
     monkeypatch.setattr(outbox, "LINES_MAX", 50)
     schedule = {"pump": hours(0.2, 0.4), "alarm": hours(0.2, 9)}
 
-    phone = live(1.2, faults=schedule, outages=hours(0.1, 1), busy_keys=60)
+    phone = live(
+        1.2,
+        faults=schedule,
+        outages=hours(0.1, 1),
+        values=lambda: {f"level/{time.time() // 60}": 1},
+    )
 
     late = [line.text for line in phone.lines if line.arrived_s > time.time() - 900]
     back_s = min(at_s for at_s in phone.message_times_s if at_s > time.time() - 900)
@@ -361,6 +366,17 @@ def test_flood_of_new_keys_leaves_room_for_faults(live):
 
     assert len(phone.message_times_s) < QUOTA - 30
     assert any("pump" in x.faults and x.arrived_s < dead[0][0] + LONG_S for x in phone.lines)
+
+
+def test_each_text_of_an_alarm_is_told_beside_a_busy_key(live):
+    start_s = time.time() + HOUR_S
+    texts = {0: "window open", 2: "fire", 4: "window open"}
+
+    def values():
+        text = texts.get((time.time() - start_s) // 10)
+        return {"alert/house": text} if text else {}
+
+    assert 'alert/house = "fire"' in live(1.1, values=values, busy_keys=1).texts()
 
 
 def test_long_report_is_sent_whole(live):

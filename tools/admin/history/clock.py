@@ -1,12 +1,13 @@
-"""The time of the history file. It runs at full speed, and never backwards.
+"""The time of the history file, which follows this host's clock but never runs backwards.
 
-It follows this host's clock, unless that is behind the file: durations then stay true, and dates
-are late. A clock may be wrong at first, as a Raspberry Pi has none of its own until it reaches a
-time server. So a jump of the clock may give new dates to rows of this monitor, but to no others:
+While the clock is behind the file, dates are late, and durations stay true to a thousandth. A clock
+may be wrong at first, as a Raspberry Pi has none of its own until it reaches a time server. So a
+jump of the clock may give new dates to rows of this monitor, but to no others:
 
-1. While the clock is in doubt, all of them follow it. That is for the first hour, or for up
-   to two days until its first jump, if it has stood still while this host was off.
-2. Later, a jump forwards leaves a gap, and a jump back can only close that gap.
+1. While the clock is in doubt, all of them follow it. That is for the first hour, or for up to two
+   days until its first jump, if it has stood still while this host was off.
+2. Later, a jump forwards leaves a gap. A jump back moves the rows since that gap, or since the
+   start, if there is room for all of it.
 """
 
 from raftnow.client.connection.link import clock_ms
@@ -30,10 +31,9 @@ class FileClock:
             self._started_ms < _BOOT_MS and self._wall_offset_ms < file.end_ms + _UNSAVED_MS
         )
         self._movable_ms = self.now_ms()  # Only the rows from this time on can move.
-        self._has_gap = False  # True if a jump has left a gap before them.
 
     def now_ms(self) -> int:
-        return clock_ms() + max(self._wall_offset_ms, self._lowest_offset_ms)
+        return max(clock_ms() + self._wall_offset_ms, _slow_ms() + self._slow_offset_ms)
 
     def jump_ms(self) -> int:
         """Return how far this host's clock has jumped, or 0. If it has, call `follow_jump`."""
@@ -49,17 +49,22 @@ class FileClock:
         error_ms = wall_ms() - now_ms
         doubt_ms = 2 * DAY_MS if self._has_stood_still else HOUR_MS
         is_in_doubt = clock_ms() - self._started_ms < doubt_ms
-        if is_in_doubt or (self._has_gap and error_ms < 0):
-            room = self._file.room_at(self._movable_ms)
+        room = self._file.room_at(self._movable_ms)
+        # The clock soon catches up with a small error, which is not worth rewriting months of rows.
+        if is_in_doubt or MINUTE_MS < -error_ms <= room.free_ms + _JUMP_MS:
             by_ms = int(max(error_ms, -max(room.free_ms, 0)))  # They stay after the older rows.
             self._file.shift(room.first_ms, by_ms)
             self._movable_ms = room.first_ms + by_ms
         elif error_ms > 0:
             self._movable_ms = self._file.end_ms + 1
-        self._has_gap = error_ms > 0 and not is_in_doubt
         self._has_stood_still = False
         self._follow_wall()
 
     def _follow_wall(self) -> None:
         self._wall_offset_ms = wall_ms() - clock_ms()
-        self._lowest_offset_ms = self._file.end_ms + 1 - clock_ms()
+        self._slow_offset_ms = self._file.end_ms + 1 - _slow_ms()
+
+
+def _slow_ms() -> int:
+    """Return a time that loses 86 s in a day, so that a clock that is behind can catch up."""
+    return clock_ms() * 999 // 1000

@@ -102,10 +102,11 @@ class Outbox:
         self.revision += 1
 
     def add_change(self, change: KeyChange) -> None:
-        """Queue a line about a key. If the budget runs low, it replaces the key's last one."""
+        """Queue a line about a key. If the budget runs low, it replaces a value's last one."""
         now_ms = clock_ms()
         earlier = [x for x in self._lines if x.key == change.key and x not in self._sending]
-        is_limited = len(earlier) >= _KEY_LINES_MAX or not self._budget.allows(-_BURST // 2)
+        is_low = not (change.key.startswith(ALERT) or self._budget.allows(-_BURST // 2))
+        is_limited = is_low or len(earlier) >= _KEY_LINES_MAX
         if earlier and is_limited and not (change.was_quiet or earlier[-1].was_quiet):
             last = earlier[-1]
             last.text, last.began_ms, last.added_ms = change.text, now_ms, last.added_ms or now_ms

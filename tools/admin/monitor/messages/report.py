@@ -54,14 +54,15 @@ class Report:
         return (local(wall_ms(), self._zone) - (self._daily or timedelta())).date()
 
     def is_due(self, is_anything_wrong: bool) -> bool:
-        if not is_anything_wrong:
+        if not is_anything_wrong and self._daily is None:
             self._reminder_ms = clock_ms() + DAY_MS
         if self._is_first or (self.counts[DROPS] and self._drop_budget.allows()):
             return True
         if self._daily is None:
             return clock_ms() >= self._reminder_ms
         # The end of summer time repeats an hour, and so may bring back yesterday.
-        return (self._day - self._today()).days not in (0, 1)
+        is_new_day = (self._day - self._today()).days not in (0, 1)
+        return is_new_day or clock_ms() >= self._reminder_ms + 2 * HOUR_MS  # The clock is wrong.
 
     def note_sent(self, counts: Counter[str]) -> None:
         """Record that the service has taken a report with these `counts`."""
