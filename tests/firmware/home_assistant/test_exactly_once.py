@@ -54,7 +54,8 @@ def test_value_with_a_low_id_is_never_repeated_after_a_later_one():
 
     fail_after(testbed, [("note", "n%d" % value) for value in range(12)])
 
-    assert len(set(writes[-12:])) == 12 and len(writes) <= 13
+    assert len(set(writes[-12:])) == 12
+    assert len(writes) <= 13
     assert testbed.leader().values == {"note": "n11"}
 
 

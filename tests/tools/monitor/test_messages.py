@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.client.status.app_status import AppStatus
+from raftnow.firmware.node.admin import REQUESTED
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.tools.admin.history.database import Writer
 from raftnow.tools.admin.monitor.messages import wording
@@ -104,11 +105,25 @@ def test_node_that_is_later_allowed_to_sleep_is_no_fault(demo, phone):
 
 
 @pytest.mark.slow
+def test_crash_of_a_node_that_may_sleep_is_over_once_it_is_offline(demo, phone):
+    *others, bed = demo.cluster.boards
+    boards = [*others, replace(bed, vote=False, may_be_offline=True)]
+    replace(demo.cluster, boards=boards).save(demo.cluster.path)
+    time.sleep(30)
+    demo.world.propose(1, set_command("fail", True))
+    phone.wait_for("the app failed on bed", 15)
+
+    demo.kill(3)
+
+    assert phone.wait_for("bed is offline again", 15)
+
+
+@pytest.mark.slow
 def test_election_requested_restart_and_good_push_send_nothing(demo, phone):
     demo.world.links.partition([[1], [2, 3]])
     time.sleep(10)
     demo.world.links.heal()
-    demo.nodes[2].reset()
+    demo.nodes[2].reset(REQUESTED)
     time.sleep(10)
     push(demo.world, "app", APP + "# new")
     time.sleep(180)

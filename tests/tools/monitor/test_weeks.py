@@ -379,6 +379,14 @@ def test_each_text_of_an_alarm_is_told_beside_a_busy_key(live):
     assert 'alert/house = "fire"' in live(1.1, values=values, busy_keys=1).texts()
 
 
+def test_next_monitor_tells_only_the_new_restarts(live):
+    start_s = time.time()
+
+    phone = live(0.2, pauses=hours(0.09, 0.11), restarts=lambda: int(time.time() - start_s) // 180)
+
+    assert [text for text in phone.texts() if "restarted" in text] == 3 * ["pump has restarted"]
+
+
 def test_long_report_is_sent_whole(live):
     alarms = {f"alert/{number}": "the tank is dry" for number in range(40)}
 

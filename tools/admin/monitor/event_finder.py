@@ -196,8 +196,11 @@ class EventFinder:
         text = f"{label}: {app_error or 'its app has no error any more'}"
         # A silent node's last word confirms nothing.
         condition = None if node.unreachable else wording.of_app(label, app)
+        if node.unreachable and app.failure and node.node_id in self.sleepers:
+            # Its next wakes may be too short to tell that the app works.
+            condition = Condition("", f"{NODE} is offline again", node=label, group="app")
         yield Observation(f"app/{node.node_id}", app_error, "app", text, condition)
-        if condition:
+        if not node.unreachable:
             rollback = wording.of_rollback(label, app)
             yield Observation(f"rollback/{node.node_id}", "", condition=rollback)
 

@@ -67,7 +67,7 @@ class Keys:
             # An earlier monitor's line about an alarm may never have arrived.
             if old.get(key) != self._values.get(key) or (is_alarm and key not in old_alarms):
                 has_ended = not is_alarm and key in old and _is_alarm(key, old[key])
-                text = _end(key, old[key]) if has_ended else lines.get(key)
+                text = _end(key, old) if has_ended else lines.get(key)
                 text = text or f"{key_label(key)} is deleted"
                 changes.append(KeyChange(key, text, self._note_change(key), is_alarm))
         return changes
@@ -95,9 +95,11 @@ def _is_alarm(key: Key, text: str) -> bool:
     return key.startswith(ALERT) and text not in _NO_ALARM
 
 
-def _end(key: Key, last_text: str) -> str:
-    is_string = last_text.startswith('"')
-    return f"over: {last_text[1:-1]}" if is_string else f"over: {key_label(key)} = {last_text}"
+def _end(key: Key, old: Mapping[Key, str]) -> str:
+    """Return the line that ends the alarm `key`. Its text is enough if no other key has it."""
+    text = old[key]
+    is_enough = text.startswith('"') and list(old.values()).count(text) == 1
+    return f"over: {text[1:-1]}" if is_enough else f"over: {key_label(key)} = {text}"
 
 
 def _regex(patterns: Sequence[str]) -> re.Pattern[str]:

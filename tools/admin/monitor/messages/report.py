@@ -6,7 +6,6 @@ from datetime import date, timedelta, tzinfo
 from typing import Any
 
 from raftnow.client.connection.link import clock_ms
-from raftnow.client.observer.state.node_state import ASLEEP
 from raftnow.client.text.printing import printable
 from raftnow.tools.admin.history.times import DAY_MS, HOUR_MS, local, wall_ms
 from raftnow.tools.admin.monitor.messages.budget import Budget
@@ -103,11 +102,7 @@ class Report:
         elif not wrong and not self._is_first:
             yield "", "", "no fault is confirmed"
 
-        nodes = members(last)
-        if last and nodes:
-            distant = last.get("out_of_host_range", ())
-            up = [n for n in nodes if not n.unreachable or n.role == ASLEEP or n.id in distant]
-            yield ". ", "", f"{len(up)} of {len(nodes)} nodes"
+        yield ". ", "", _nodes_text(last)
         if self._sent_ms is not None:
             yield "; ", "", f"{_since(wall_ms() - self._sent_ms)}: {self._incidents()}"
         for note in self._notes(last):
@@ -135,6 +130,17 @@ def members(last: status.Report | None) -> list[Node]:
     if last is None or last["state"] == status.UNKNOWN:
         return []
     return [node for node in last["nodes"] if node.member in ("voter", "learner")]
+
+
+def _nodes_text(last: status.Report | None) -> str:
+    nodes = members(last)
+    if not (last and nodes):
+        return "It cannot see the cluster"
+    awake = [node for node in nodes if node.id not in last["may_be_offline"]]
+    distant = last.get("out_of_host_range", ())
+    up = [node for node in awake if not node.unreachable or node.id in distant]
+    sleepers = f", and {len(nodes) - len(awake)} that may sleep" if awake != nodes else ""
+    return f"{len(up)} of {len(awake)} nodes{sleepers}"
 
 
 def _texts(wrong: Sequence[Condition]) -> list[str]:

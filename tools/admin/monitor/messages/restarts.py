@@ -20,14 +20,13 @@ class RestartFinder:
     """Compares the reports of `status`. `boots` is that of an earlier monitor, or {}.
 
     Attributes:
-        boots: {node id as text: the last `Node.boot`}.
+        boots: {node id as text: (its last `Node.boot`, its count of restarts)}.
         has_self_test: True if the self-test ran in the last report.
     """
 
-    def __init__(self, boots: dict[str, str]) -> None:
+    def __init__(self, boots: dict[str, tuple[str, int]]) -> None:
         self.boots = boots
         self.has_self_test = False
-        self._counts: dict[int, int] = {}
         self._waiting: list[Node] = []
 
     def find(self, report: Report) -> list[Node]:
@@ -52,11 +51,10 @@ class RestartFinder:
         if node.restarts is None or node.boot is None or node.uptime_s is None:
             return 0
         uptime_ms, count = 1000 * node.uptime_s, node.restarts
+        last_boot, known = self.boots.get(str(node.id), (node.boot, count))
+        self.boots[str(node.id)] = node.boot, count
         # A node that keeps running begins new epochs too.
-        has_booted = self.boots.get(str(node.id), node.boot) != node.boot and uptime_ms < EPOCH_MS
-        known = self._counts.get(node.id, 0 if has_booted else count)
-        self.boots[str(node.id)] = node.boot
-        self._counts[node.id] = count
+        has_booted = node.boot != last_boot and uptime_ms < EPOCH_MS
         if has_booted and uptime_ms >= STABLE_MS:
             return 1  # It was in a gap, and the node has since forgotten the cause.
         return count - known if count >= known else min(count, 1)

@@ -76,9 +76,10 @@ def of_status(
         subject = f"{_CHECK}{check}/{node}"
         hold_ms = CONFIRMED_MS
         if check in _ABSENCE_CHECKS and report["leader"] not in report.get("out_of_host_range", ()):
-            # With the leader's word, the monitor sees a dead node sooner by itself. But it misses
+            # Unless the leader is distant, the monitor sees a dead node by itself. But it misses
             # one that keeps coming back for a moment.
-            if present(f"node/{node}").state and not present(subject).state:
+            has_own_line = present(f"node/{node}").state or report["leader"] is None
+            if has_own_line and not present(subject).state:
                 continue
             hold_ms *= 2
         if not _has_other_line(check, report):
