@@ -4,6 +4,7 @@ import gzip
 import shutil
 import sqlite3
 import sys
+import time
 from contextlib import closing
 from datetime import UTC
 from unittest.mock import Mock
@@ -107,6 +108,25 @@ def test_events_without_subjects_get_them_from_their_words(monitors_file):
         locks = [row.subject for row in queries.events(sql, 0, 1 << 60) if row.kind == "lock"]
 
     assert locks[-2:] == [("lock/pump", "pump_b", "pump_b"), ("lock/pump", "", "")]
+
+
+def test_subjects_and_the_notes_for_the_next_report_open(tmp_path, simulated_time):
+    """A monitor has told of a restart. Then its service has failed, and an alarm has come."""
+    path = tmp_path / "garden.db"
+    path.write_bytes(gzip.decompress((SAMPLES / "history_subjects.sqlite.gzip.bin").read_bytes()))
+    texts = []
+    service = Mock(characters_max=1000, failure_to_send=lambda text: texts.append(text) or "")
+    with closing(database.Writer(path)) as file, closing(database.connect(path)) as sql:
+        messages = Messages(Recipient(service, "garden", UTC), Keys(["alert/*"]), file, Mock())
+        subjects = [row.subject for row in queries.events(sql, 0, 1 << 60)]
+    time.sleep(30)
+    messages.step()
+    messages.send_if_due()
+
+    assert ("lock/pump", 1, "pump_a") in subjects
+    alarm, report = texts[0].splitlines()
+    assert alarm.endswith('): alert/tank = "dry ü"')
+    assert report.endswith("at least 1 restart, no known crash")
 
 
 @pytest.mark.parametrize("command", ["monitor", "history"])

@@ -50,7 +50,7 @@ def test_url_that_cannot_work_as_it_reads_is_refused_and_not_shown(url, problem)
         "https://ntfy.sh/garden",
         "ntfys://me:tu%40lip@home.example/garden?email=me@home.example",
         "tgram://123456:ABCdef/@garden",
-        "mailtos://me:pw@home.example/you@home.example",
+        "mailtos://me:pw@home.example/You@Home.example",
         "mailto://pi:25?from=pi@home.example&to=me@home.example",
     ],
 )

@@ -107,7 +107,9 @@ def _problem_with(url: str, service: NotifyBase) -> str:
     server, *path = location.split("/")
     # A sign in the password may have ended it too early. But a recipient may have an @ too.
     rest = [*path, options.partition("=")[0]]
-    has_later_at = any("@" in part[1:] and part not in str(targets) for part in rest)
+    has_later_at = any(
+        "@" in part[1:] and part.lower() not in str(targets).lower() for part in rest
+    )
     if ":" in server and (has_later_at or server.count("@") > 1 or "#" in server):
         return f"has an @ after what would be its server. {_ESCAPES}"
     if not 0 <= (service.port or 0) < 1 << 16:

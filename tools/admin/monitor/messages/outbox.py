@@ -21,6 +21,7 @@ from raftnow.tools.admin.monitor.messages.keys import ALERT, KeyChange
 GATHER_MS = 4000  # A line waits this long for others, so that they make one message.
 LINES_MAX = 1000
 _KEY_LINES_MAX = 20  # of one key. The last one stands for all further changes.
+_ALARM_LINES_MIN = 4  # An alarm keeps this many even while the budget is low.
 _DATED_MS = 180_000  # A line about something older than this begins with its date.
 _BURST = 20
 _INTERVAL_MS = 12 * MINUTE_MS
@@ -102,12 +103,13 @@ class Outbox:
         self.revision += 1
 
     def add_change(self, change: KeyChange) -> None:
-        """Queue a line about a key. If the budget runs low, it replaces a value's last one."""
+        """Queue a line about a key. If the budget runs low, it may replace the key's last one."""
         now_ms = clock_ms()
         earlier = [x for x in self._lines if x.key == change.key and x not in self._sending]
-        is_low = not (change.key.startswith(ALERT) or self._budget.allows(-_BURST // 2))
-        is_limited = is_low or len(earlier) >= _KEY_LINES_MAX
-        if earlier and is_limited and not (change.was_quiet or earlier[-1].was_quiet):
+        lines_max = _KEY_LINES_MAX
+        if not self._budget.allows(-_BURST // 2):
+            lines_max = _ALARM_LINES_MIN if change.key.startswith(ALERT) else 1
+        if len(earlier) >= lines_max and not (change.was_quiet or earlier[-1].was_quiet):
             last = earlier[-1]
             last.text, last.began_ms, last.added_ms = change.text, now_ms, last.added_ms or now_ms
             last.changes += 1
