@@ -10,7 +10,7 @@ import pytest
 
 from raftnow.tools import build
 from raftnow.tools.app.mpy import Module
-from raftnow.tools.image import images, layout
+from raftnow.tools.image import bluetooth, images, layout
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.freeze import Interpreter, freeze
 from tests.support.harness.marks import slow_except
@@ -77,10 +77,12 @@ class Frozen:
         self.strings = self._strings(interpreter.pool)
         self.addresses = {}  # {(path, name): the address of that function's bytecode}
 
-        # Our modules are the last in the list of addresses, which the list of names follows.
+        # The list of addresses ends with our modules and those for Bluetooth. The names follow.
+        release = bluetooth.find(Application(official))
+        count = len(modules) + (len(bluetooth.modules(release)) if release else 0)
         paths = [f"official_{path}" if path in modules else path for path in interpreter.modules]
         (names_at,) = self.image.find("\0".join([*paths, *modules, ""]).encode())
-        addresses = self.image.read(names_at - 4 * len(modules), f"<{len(modules)}I")
+        addresses = self.image.read(names_at - 4 * count, f"<{len(modules)}I")
         self.modules = {
             path: self._module(at, Module(path, data))
             for at, (path, data) in zip(addresses, modules.items(), strict=True)
