@@ -4,8 +4,8 @@ While the clock is behind the file, dates are late, and durations stay true to a
 may be wrong at first, as a Raspberry Pi has none of its own until it reaches a time server. So a
 jump of the clock may give new dates to rows of this monitor, but to no others:
 
-1. While the clock is in doubt, all of them follow it. That is for the first hour. It is also for up
-   to two days until its next jump, if it has stood still while this host was off, or has gone back.
+1. While the clock is unverified, all of them follow it. That is for the first hour. If it has stood
+   still while this host was off, or has gone back, it is until its next jump, for up to two days.
 2. Otherwise a jump forwards leaves a gap. A jump back moves the rows since that gap, or since the
    start, if there is room for all of it.
 """
@@ -15,7 +15,7 @@ from raftnow.tools.admin.history.database import Writer
 from raftnow.tools.admin.history.times import DAY_MS, HOUR_MS, MINUTE_MS, wall_ms
 
 _JUMP_MS = 2000
-_DOUBT_MS = 2 * DAY_MS
+_UNVERIFIED_MS = 2 * DAY_MS
 _BOOT_MS = 10 * MINUTE_MS  # A monitor that starts with its host does so within this time.
 _UNSAVED_MS = 15_000  # A power cut takes this much from the end of the file.
 
@@ -31,7 +31,9 @@ class FileClock:
         has_stood_still = (
             self._started_ms < _BOOT_MS and self._wall_offset_ms < file.end_ms + _UNSAVED_MS
         )
-        self._doubt_until_ms = self._started_ms + (_DOUBT_MS if has_stood_still else HOUR_MS)
+        self._unverified_until_ms = self._started_ms + (
+            _UNVERIFIED_MS if has_stood_still else HOUR_MS
+        )
         self._movable_ms = self.now_ms()  # Only the rows from this time on can move.
 
     def now_ms(self) -> int:
@@ -49,16 +51,16 @@ class FileClock:
         """Go on from the clock's new time. No span may be open."""
         now_ms = max(self.now_ms(), self._file.end_ms)
         error_ms = wall_ms() - now_ms
-        is_in_doubt = clock_ms() < self._doubt_until_ms
-        self._doubt_until_ms = self._started_ms + HOUR_MS
+        is_unverified = clock_ms() < self._unverified_until_ms
+        self._unverified_until_ms = self._started_ms + HOUR_MS
         room = self._file.room_at(self._movable_ms)
         # The clock soon catches up with a small error, which is not worth rewriting months of rows.
-        if is_in_doubt or MINUTE_MS < -error_ms <= room.free_ms + _JUMP_MS:
+        if is_unverified or MINUTE_MS < -error_ms <= room.free_ms + _JUMP_MS:
             by_ms = int(max(error_ms, -max(room.free_ms, 0)))  # They stay after the older rows.
             self._file.shift(room.first_ms, by_ms)
             self._movable_ms = room.first_ms + by_ms
-            if not is_in_doubt:
-                self._doubt_until_ms = clock_ms() + _DOUBT_MS
+            if not is_unverified:
+                self._unverified_until_ms = clock_ms() + _UNVERIFIED_MS
         elif error_ms > 0:
             self._movable_ms = self._file.end_ms + 1
         self._follow_wall()

@@ -148,9 +148,8 @@ class CrashLogs:
             text = printable(f"{label} logged {_when(head)}: {what}{_where(details)}")
             is_news = f"boot/{node_id}" in self._followed and not _PUSH_RESTART.match(what)
             crashed = Crashed(node_id, label) if is_news else None
-            yield Observation(
-                subject, state, "crash", text, None, Subject(subject, digest), crashed
-            )
+            about = Subject(subject, digest)
+            yield Observation(subject, state, "crash", text, about=about, crashed=crashed)
 
 
 def _entries(lines: list[Line]) -> list[list[Line]]:

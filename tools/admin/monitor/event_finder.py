@@ -194,9 +194,10 @@ class EventFinder:
     def _app(self, node: NodeState, app: AppStatus, label: str) -> Iterator[Observation]:
         app_error = node.app_error or ""
         text = f"{label}: {app_error or 'its app has no error any more'}"
-        # A silent node's last word confirms nothing.
-        condition = None if node.unreachable else wording.of_app(label, app)
-        if node.unreachable and app.failure and node.node_id in self.sleepers:
+        condition = None  # A silent node's last word confirms nothing.
+        if not node.unreachable:
+            condition = wording.of_app(label, app)
+        elif app.failure and node.node_id in self.sleepers:
             # Its next wakes may be too short to tell that the app works.
             condition = Condition("", f"{NODE} is offline again", node=label, group="app")
         yield Observation(f"app/{node.node_id}", app_error, "app", text, condition)

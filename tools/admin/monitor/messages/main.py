@@ -148,8 +148,9 @@ class Messages:
             look_ms = _FIRST_LOOK_MS if self._status else _FIRST_LOOK_MAX_MS
             self._is_first_look &= clock_ms() - self._started_ms < look_ms
             self._faults.step()
-            for incidents in self._restarts, self._crashes:
-                incidents.step(len(report.members(self._status)))
+            node_count = len(report.members(self._status))
+            self._restarts.step(node_count)
+            self._crashes.step(node_count)
             self._report.counts[report.DROPS] += self._outbox.drop_excess()
 
     def to_save(self, is_last: bool = False) -> str:
