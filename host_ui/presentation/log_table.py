@@ -15,7 +15,8 @@ from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.observer.state.rules import COMMIT_OLD
 from raftnow.client.text.store_text import entry_text
 from raftnow.host_ui.presentation.tiles import start_up_index, text_of
-from raftnow.raft.wire.message import CONFIGURATION, METADATA, OPEN_SESSION
+from raftnow.raft.wire.configuration import decode
+from raftnow.raft.wire.message import CONFIGURATION, LEARNER, METADATA, OPEN_SESSION, REMOVED, VOTER
 
 APPENDED = "appended"
 STORED = "stored"
@@ -28,6 +29,7 @@ _MEANINGS = {
     COMMITTED: "committed",
     SUPERSEDED: "conflicts with the entry that is committed at this index",
 }
+_CHANGES = {REMOVED: "remove", LEARNER: "add", VOTER: "promote"}  # by a member's new role
 
 
 class LogCell(NamedTuple):
@@ -40,6 +42,7 @@ class LogCell(NamedTuple):
         tip: A description of the entry and its state.
         is_refused: True if it is committed, but has changed nothing.
         is_internal: True if the cluster has written it for itself, such as a session.
+        change: With the topic `members`, what a list of members changes, like `remove 3`.
     """
 
     term: int
@@ -49,6 +52,7 @@ class LogCell(NamedTuple):
     tip: str
     is_refused: bool = False
     is_internal: bool = False
+    change: str = ""
 
     @property
     def is_committed(self) -> bool:
@@ -253,14 +257,31 @@ def _metadata_label(model: Model, index: int, data: bytes) -> str:
     return model.metadata_labels.get(index) or entry_label(METADATA, data)
 
 
+def _members_change(model: Model, index: int, data: bytes) -> str:
+    """Return `LogCell.change`. The previous list is always committed (thesis 4.1)."""
+    for earlier in range(index - 1, 0, -1):
+        kind, old_data = _committed_entry(model, earlier) or (None, b"")
+        if kind == CONFIGURATION:
+            old = decode(old_data)
+            return ", ".join(
+                f"{_CHANGES[role]} {member}"
+                for member, _, role, _ in decode(data).members
+                if role != old.role_of(member)
+            )
+    return ""
+
+
 def _make_cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
     entry = model.entry(index, term)
     text = ""
+    change = ""
     what = "written before this host was listening"
     if entry:
         kind, data = entry
         what = entry_text(kind, data, model.names())
         text = _metadata_label(model, index, data) if kind == METADATA else text_of(entry, shows)
+        if kind == CONFIGURATION and "members" in shows:
+            change = _members_change(model, index, data)
 
     refusal = model.refusals.get(index) if state in (STORED, COMMITTED) else None
     note = condition_text(*entry, model.names(), is_refused=bool(refusal)) if entry else ""
@@ -271,4 +292,4 @@ def _make_cell(model: Model, index: int, term: int, state: str, shows: Collectio
     if refusal:
         tip += f", but rejected: {refusal}"
     is_internal = entry is not None and not written_text(*entry)
-    return LogCell(term, state, text, note, tip, bool(refusal), is_internal)
+    return LogCell(term, state, text, note, tip, bool(refusal), is_internal, change)

@@ -44,7 +44,9 @@ class StageCards(Cards):
             lines=list(self._remarks(node, has_value)),
             term=node.term if options.has("terms") else None,
             value=self._value(node) if has_value else None,
-            rejection=self._rejection(node) if has_notes and not options.is_basic else "",
+            rejection=self._rejections.get(node_id, "")
+            if has_notes and not options.is_basic
+            else "",
             badge=self._count(node) if has_notes and options.has("counts") else None,
             timer=card.timer if options.has("timers") else None,
         )
@@ -99,6 +101,16 @@ class StageCards(Cards):
         terms = (term for term, kind, data in entries if written_text(kind, data) == text)
         return Tile(text, next(terms, 0))
 
+    @cached_property
+    def _rejections(self) -> dict[int, str]:
+        """{node id: its rejection}. In a lesson, only the first node with a reason gives it."""
+        rejections = {}
+        for node_id in self._model.node_ids():
+            text = self._rejection(self._model.nodes[node_id])
+            if self._options.is_free or text not in rejections.values():
+                rejections[node_id] = text
+        return rejections
+
     def _rejection(self, node: NodeState) -> str:
         """Describe the node's newest rejection whose sender has not given up yet."""
         for decision in reversed(node.decisions.values()):
@@ -110,6 +122,8 @@ class StageCards(Cards):
             if not self._options.is_free:  # The next step may be about the sender's next try.
                 shown_ms = FLIGHT_MS + 5
             if decision.reason and self._now_ms - decision.at_ms < shown_ms:
+                if not self._options.is_free:  # The reply's arrow shows to whom.
+                    return reason_text(decision)
                 return f"no to {self._model.label(decision.sender)}:\n{reason_text(decision)}"
         return ""
 

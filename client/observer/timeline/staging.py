@@ -8,7 +8,7 @@ TOPICS = {
     "store": "each node's store",
     "log": "each node's log",
     "terms": "each entry's term instead of what it writes",
-    "members": "the members that the entries list",
+    "members": "the members that the entries list, and what each list changes",
     "votes": "each node's vote",
     "timers": "each node's election timer",
     "progress": "each follower's match index, and why an entry is not committed",
@@ -46,9 +46,11 @@ class Figure(NamedTuple):
         compared: (node id, the label of its last entry).
         counted: The index of the entry whose acks the leader shows, or 0 for the usual one.
         summary: Rows of text that replace the nodes, each like `Heading: text`.
+        prefix: The index up to which all logs are marked as equal, or 0.
     """
 
     groups: tuple[Group, ...] = ()
     compared: tuple[tuple[int, str], ...] = ()
     counted: int = 0
     summary: tuple[str, ...] = ()
+    prefix: int = 0

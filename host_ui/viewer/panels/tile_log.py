@@ -12,7 +12,7 @@ from raftnow.host_ui.presentation.log_table import COMMITTED, UP_TO, LogCell
 from raftnow.host_ui.presentation.player import Moment
 from raftnow.host_ui.presentation.scene import Scene, scene_of
 from raftnow.host_ui.presentation.tiles import Tile
-from raftnow.host_ui.viewer.panels.log_view import GAP, Column, LogView
+from raftnow.host_ui.viewer.panels.log_view import GAP, NAME_GAP, Column, LogView
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import (
     CENTRE,
@@ -87,8 +87,23 @@ class TileLog(LogView):
         return (1.25 if has_room else 1) * self._px
 
     @property
+    def _index_row(self) -> QRectF:
+        """Where the indexes stand. Above them is the label of the commit line, if there is one."""
+        em = self.fontInfo().pixelSize()
+        return QRectF(0, 0 if "basics" in self._shows else 2 * em, self.width(), 2.3 * em)
+
+    @property
     def _margin(self) -> float:
-        return 2.3 * self.fontInfo().pixelSize()
+        """The height of the header. There is no footer."""
+        return self._index_row.bottom()
+
+    @property
+    def _row_height(self) -> float:
+        height = (self.height() - self._margin - GAP) / max(1, len(self._heads))
+        return min(height, self._row_ems * self.fontInfo().pixelSize())
+
+    def _height_for(self, row_ems: float) -> int:
+        return super()._height_for(row_ems) - round(self._margin - GAP)
 
     @property
     def _row_ems(self) -> float:
@@ -105,7 +120,10 @@ class TileLog(LogView):
         if not cell.term:
             return Tile(cell.text.replace(UP_TO, "up to\n") if UP_TO in cell.text else "", 0)
         has_text = not is_narrow or "members" in self._shows  # A bare term would look like a voter.
-        return Tile(cell.text if has_text else "", cell.term, self._scene.options.has("terms"))
+        text = cell.text if has_text else ""
+        if cell.change and text.count("\n") > 1:  # The change takes the room of one line.
+            text = text.replace("\n", " ", 1)
+        return Tile(text, cell.term, self._scene.options.has("terms"))
 
     def _head_of(self, indexes: range) -> str:
         return f"{indexes.start}–{indexes[-1]}" if len(indexes) > 1 else str(indexes.start)
@@ -115,6 +133,7 @@ class TileLog(LogView):
         widths = [
             tile_size(self._tile_of(cell, is_narrow), self._tile_px).width() for cell in cells
         ]
+        widths += [text_width(cell.change, self._px, bold=True) for cell in cells]
         return max([text_width(head, self._head_px(indexes)), *widths]) + GAP
 
     def _head_px(self, indexes: range) -> int:
@@ -166,7 +185,9 @@ class TileLog(LogView):
         for column in columns:
             self._paint_column(painter, column)
         if columns and options.has("indexes"):
-            self._paint_corner(painter, 0.8 * self._px)
+            corner = self._index_row
+            corner.setRight(self._left - NAME_GAP + 2)
+            draw_text(painter, corner, "index", "dim", 0.8 * self._px, RIGHT)
         if columns and self.table.commit_index and not options.is_basic:
             self._paint_commit_line(painter, columns)
         for at in self.match_marks().values():
@@ -175,6 +196,8 @@ class TileLog(LogView):
             self._paint_next_indexes(painter, columns)
         if self._scene.figure.compared:
             self._paint_compared(painter, columns)
+        if self._scene.figure.prefix:
+            self._paint_prefixes(painter, columns)
 
     def _paint_next_indexes(self, painter: QPainter, columns: list[Column]) -> None:
         """Point at each follower's next index, which may lie beyond the last column."""
@@ -215,6 +238,19 @@ class TileLog(LogView):
             draw_box(painter, label, 6, "text")
             draw_lines(painter, label, lines, "on_bright")
 
+    def _paint_prefixes(self, painter: QPainter, columns: list[Column]) -> None:
+        """Outline the prefix of each log, and put an equals sign between the equal entries."""
+        equal = [column for column in columns if column.indexes[-1] <= self._scene.figure.prefix]
+        rows = [[self._cell_box(one, row) for one in equal] for row in range(len(self._heads))]
+        for boxes in filter(None, rows):
+            outline = boxes[0].united(boxes[-1]).adjusted(-4, -4, 4, 4)
+            draw_box(painter, outline, 10, None, pen_of("text", 4))
+        for upper, lower in pairwise(rows):
+            for above, below in zip(upper, lower, strict=True):
+                sign = centred((above.center() + below.center()) / 2, QSizeF(1.4, 1.2) * self._px)
+                draw_box(painter, sign, 6, "text")
+                draw_text(painter, sign, "=", "on_bright", 1.2 * self._px, CENTRE, bold=True)
+
     def _label_beside(self, tile: QRectF, size: QSizeF, is_last_row: bool) -> QRectF:
         """Return a box to the right of `tile`. Without room there, it may cover older entries."""
         reach = QPointF((tile.width() + size.width()) / 2 + 4, 0)
@@ -237,16 +273,13 @@ class TileLog(LogView):
             x = (held[-1].left + held[-1].width if held else columns[0].left) - GAP / 2
             top = self._margin + row * self._row_height
             points += [QPointF(x, top), QPointF(x, top + self._row_height)]
-        x = max(point.x() for point in points)  # The word stands at the commit index.
-        footer = QRectF(0, points[-1].y(), x - 8, self._margin - 2)
-        for start, end in (
-            *pairwise(points),
-            (QPointF(x, footer.top()), QPointF(x, footer.bottom())),
-        ):
+        points[0].setY(GAP)
+        for start, end in pairwise(points):
             draw_line(painter, start, end, pen_of("good", 3))
-        draw_text(
-            painter, footer, "committed", "good", min(0.85 * self._px, 0.8 * footer.height()), RIGHT
-        )
+        label = QRectF(0, 0, points[0].x() - 8, self._index_row.top())
+        px = min(self._px, 0.75 * label.height())
+        share = min(1, label.width() / text_width("committed", px))
+        draw_text(painter, label, "committed", "good", share * px, RIGHT)
 
     def _paint_walls(self, painter: QPainter) -> None:
         for row, pair in enumerate(pairwise(self.table.rows), 1):
@@ -257,7 +290,9 @@ class TileLog(LogView):
 
     def _paint_column(self, painter: QPainter, column: Column) -> None:
         is_named = column.index in self.highlighted
-        head = QRectF(column.left, 0, column.width - GAP, self._margin)
+        head = self._index_row
+        head.setLeft(column.left)
+        head.setWidth(column.width - GAP)
         if self._scene.options.has("indexes"):
             if is_named:
                 whole = head.adjusted(-2, 1, 2, len(self._heads) * self._row_height)
@@ -272,6 +307,14 @@ class TileLog(LogView):
             box = self._cell_box(column, row)
             node = self._scene.nodes.get(node_id)
             painter.setOpacity(_GONE_OPACITY if node and node.style == GONE else 1)
+            if cell.change:
+                band = QRectF(
+                    box.topLeft(), QSizeF(box.width(), min(1.2 * self._px, box.height() / 3))
+                )
+                share = min(1, 0.9 * band.width() / text_width(cell.change, self._px, bold=True))
+                draw_box(painter, band, 5, "text")
+                draw_text(painter, band, cell.change, "on_bright", share * self._px, CENTRE, True)
+                box.setTop(band.bottom() + 1)
             tile = self._tile_of(cell, column.is_narrow)
             draw_tile(painter, box, tile, self._tile_px, is_hollow=cell.state != COMMITTED)
             painter.setOpacity(1)

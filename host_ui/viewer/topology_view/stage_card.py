@@ -41,6 +41,7 @@ CLIENT = QSizeF(164, 114)
 _COUNT_PX = 21
 _DOT_PITCH = 17
 _REASON_PX = 19
+_LONE_REASON_PX = 24
 
 
 def size_of(node: SceneNode, is_free: bool) -> QSizeF:
@@ -101,8 +102,9 @@ def paint_count(painter: QPainter, count: Badge, box: QRectF) -> None:
 
 
 def _rejection_lines(text: str) -> list[Line]:
-    whom, reason = text.splitlines()
-    return [Line(whom, 14), Line(reason, _REASON_PX)]
+    """A lesson gives only the reason, as large as a message. Free play also says to whom."""
+    whom, _, reason = text.rpartition("\n")
+    return [Line(whom, 14), Line(reason, _REASON_PX)] if whom else [Line(reason, _LONE_REASON_PX)]
 
 
 def rejection_size(text: str) -> QSizeF:

@@ -18,6 +18,11 @@ PRINTED = re.compile(r"^(?:explain|guess|answer).*\n----\n((?:.+\n)+)", re.M)
 COLOUR = re.compile(
     r"\b(red|green|blue|yellow|orange|purple|violet|pink|gold|gr[ae]y|white|black)\b"
 )
+# In the first clause of a caption, these words can only refer to another caption.
+REFERS_BACK = re.compile(
+    r"^(So|But|It|Its|They|Their|That|These|Those|First|Second)\b"
+    r"|^[^.,:?]*\b(such an?|(to|does) that|commit it|have it)\b"
+)
 PAPERS_TERMS = (
     "consensus",
     "replicated state machine",
@@ -106,6 +111,11 @@ def test_false_and_uncheckable_texts_are_rejected(text, expected_problem):
 def test_texts_are_short_and_name_no_colour(name):
     assert [text for text in texts_of(name) if len(text.split()) > 25] == []
     assert [text for text in texts_of(name) if COLOUR.search(text.lower())] == []
+
+
+@pytest.mark.parametrize("name", LESSONS)
+def test_no_step_begins_by_referring_to_another_caption(name):
+    assert [step.text for step in steps_of(name) if REFERS_BACK.search(step.text)] == []
 
 
 @pytest.mark.parametrize("term", PAPERS_TERMS)

@@ -3,9 +3,12 @@
 What arriving messages do to a node is in tests/host_ui/presentation/test_lesson_motion.py.
 """
 
+from itertools import pairwise
+
 import pytest
 
 from raftnow.host_ui.presentation.lessons import LESSONS
+from raftnow.host_ui.viewer.widgets.theme import colour
 from tests.host_ui.viewer.picture import Shapes, covered_parts, read_log, tile_colour
 from tests.host_ui.viewer.user import settle, wait_for_step
 
@@ -16,8 +19,8 @@ def false_commits(window):
     logs = window.panels.logs
     if logs.isVisible():
         log = read_log(logs)
-        if log.committed not in (None, model.committed.last if model.committed else 0):
-            yield f"'committed' stands at {log.committed}"
+        if log.committed not in (None, next(iter(log.commit_indexes.values()))):
+            yield f"'committed' stands at {log.committed}, and not at the top of the line"
         for node_id, cells in log.rows.items():
             own = model.nodes[node_id].log
             for index in (index for cell in cells if not cell.is_hollow for index in cell.indexes):
@@ -32,6 +35,35 @@ def false_commits(window):
             for tile, entry in zip(own, entries, strict=True):
                 if tile.edge is None and not model.is_committed(*entry):
                     yield f"entry {entry[0]} is solid in flight"
+
+
+def small_reasons(window):
+    """Yield each reason for a refusal that is smaller than a "no vote", or that is repeated."""
+    topology = window.topology
+    no_vote_px = 24 * topology._label_zoom
+    reasons = [card.rejection for card in topology.scene.nodes.values() if card.rejection]
+    yield from (f"{text!r} is repeated" for text in set(reasons) if reasons.count(text) > 1)
+    for box, text in Shapes(topology).texts:
+        if any(text in reason.splitlines() for reason in reasons) and box.height() < no_vote_px:
+            yield f"{text!r} is only {box.height():.0f} px high"
+
+
+@pytest.fixture
+def open_step(open_window, qtbot):
+    """Return a function that opens a lesson at the first step whose text has `words`."""
+
+    def open_at(name, words):
+        window = open_window(lesson=name)
+        window.resize(1280, 720)
+        wait_for_step(window, qtbot)
+        lesson = window.lesson.lesson
+        lesson.skip_questions()
+        number = next(number for number, step in lesson.steps.items() if words in step.text)
+        window.player.step(number - window.player.number)
+        settle(window)
+        return window
+
+    return open_at
 
 
 @pytest.mark.parametrize("name", LESSONS)
@@ -49,9 +81,49 @@ def test_no_step_draws_a_false_commit_or_covers_anything(name, open_window, qtbo
         window.player.step(number - window.player.number)
         settle(window)
         if not window.topology.scene.figure.summary:
-            faults += [(step, fault) for fault in (*false_commits(window), *covered_parts(window))]
+            found = *false_commits(window), *covered_parts(window), *small_reasons(window)
+            faults += [(step, fault) for fault in found]
 
     assert faults == []
+
+
+@pytest.mark.needs("font")
+def test_word_committed_stands_above_the_logs_beside_its_unbroken_line(open_step):
+    shapes = Shapes(open_step("figure_8_e", "*no-op*").panels.logs)
+
+    boxes = {text: box for box, text in shapes.texts}
+    lines = [line for line, shade in shapes.lines if shade == colour("good")]
+    assert boxes["committed"].bottom() <= boxes["node 1"].top()
+    assert 0 < lines[0].x1() - boxes["committed"].right() < 10
+    assert lines[0].y1() < boxes["committed"].center().y()
+    assert all(line.p2() == following.p1() for line, following in pairwise(lines))
+
+
+@pytest.mark.needs("font")
+def test_log_matching_marks_the_equal_prefixes(open_step):
+    logs = open_step("stale_tail", "*Log Matching*").panels.logs
+
+    signs = [box.center().x() for box, text in Shapes(logs).texts if text == "="]
+    marked = [logs._cell_box(column, 0).center().x() for column in logs._columns()[:3]]
+    assert sorted(signs) == pytest.approx(sorted(2 * marked))
+
+
+@pytest.mark.needs("font")
+def test_two_changes_at_once_are_drawn_as_disjoint_majorities(open_step):
+    topology = open_step("replace_node", "Figure 10").topology
+
+    old, new = Shapes(topology).paths
+    assert not old.intersects(new)
+    assert {"an old", "a new"} <= {text for _, text in Shapes(topology).texts}
+
+
+@pytest.mark.needs("font")
+def test_each_list_of_members_says_what_it_changes(open_step):
+    logs = open_step("replace_node", "survive one crash again").panels.logs
+
+    shapes = Shapes(logs)
+    headings = [shapes.texts_in(logs._cell_box(column, 0))[0] for column in logs._columns()]
+    assert headings == ["voters", "remove 3", "add 4", "promote 4"]
 
 
 @pytest.mark.costly

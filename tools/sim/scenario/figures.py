@@ -94,6 +94,14 @@ class FigureCommands(ABC):
         compared = tuple((each, labels[0] if each in ahead else labels[1]) for each in logs)
         self.next_figure = self.next_figure._replace(compared=compared)
 
+    @form("prefix N")
+    def prefix(self, index: int) -> None:
+        """Mark all logs as equal up to entry N, which must have the same term in each (§5.3)."""
+        terms = [self._facts(node_id)["log"].term_at(index) or 0 for node_id in self.world.nodes]
+        if len(set(terms)) > 1 or not all(terms):
+            raise CommandError(f"the logs have the terms {_listed(terms)} at index {index}")
+        self.next_figure = self.next_figure._replace(prefix=index)
+
     @form("count N")
     def count(self, index: int) -> None:
         """Show the leader's acks for its uncommitted entry N, even if that is of an older term."""

@@ -70,6 +70,8 @@ def test_last_entries_are_labelled_by_the_rule_that_decides(tmp_path, command, l
         ("compare 1 > 2", "the logs have the lengths 3, 3"),
         ("compare 1 4", "the last entries have the terms 4, 2"),
         ("compare 1 2; compare 4 5", "only one comparison"),
+        ("prefix 2", "the logs have the terms 3, 3, 3, 2, 2 at index 2"),
+        ("prefix 9", "the logs have the terms 0, 0, 0, 0, 0 at index 9"),
         ("count 2", "no leader has an uncommitted entry 2"),
         ("compare 1 2; run 1ms", "'run' could make the figure above it false"),
     ],
