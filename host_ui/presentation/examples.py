@@ -29,7 +29,7 @@ EXAMPLES = {
     "lamp": Example("Lamps", "Press any node's button, then switch a node off.", {"lamp": True}),
     NO_APP: Example(
         "Five integers",
-        "No app, only an array of five integers. Set one of them through any node.",
+        "No app, only five integers. Click one on any node, and type a new value.",
         dict.fromkeys("01234", 0),
     ),
     "pump": Example(

@@ -109,6 +109,27 @@ def format_frame(received: ReceivedFrame) -> str:
     return format_message(received.message).replace("->", "→", 1)
 
 
+def columns_of(received: ReceivedFrame) -> tuple[str, ...]:
+    """Return a frame's sender, receiver, type, term, size in bytes, and summary."""
+    message = received.message
+    size = str(len(received.frame))
+    if message is None:
+        return "", "", "dropped", "", size, received.reason or ""
+    ends = member_name(message.src), member_name(message.dst)
+    return *ends, kind_of(message), str(message.term), size, _summary(message)
+
+
+def _summary(message: Message) -> str:
+    """Return what the message writes, if anything, and its main fields."""
+    details = _details(message).lstrip(",: ")
+    if message.type == ACK and message.flags & SUCCESS:
+        return f"has the log up to {details}"
+    if message.type in WITH_ENTRIES and message.entries:
+        labels = "; ".join(entry_label(kind, data) for _, kind, data in message.entries)
+        return f"{labels} · {details}"
+    return details
+
+
 def format_message(message: Message) -> str:
     """Format a message as one line of ASCII, like `2 -> 1  term 3  Ack 7`."""
     sender = member_name(message.src)
@@ -247,22 +268,35 @@ class Search:
         self.found = []
         self.timeline = timeline
         self.filter = filter
-        self._most = most
+        self.most = most
         # The number of the newest item that has been searched.
         self._newest_searched = None
         # Yields the older items, which have not been searched yet.
         self._unsearched = iter(())
+        self._oldest_searched = 0
+
+    @property
+    def share(self) -> float:
+        """How much of the timeline up to the last `number` has been searched, from 0 to 1."""
+        evicted = self.timeline.checkpoints[0].number
+        left = max(0, self._oldest_searched - 1 - evicted)
+        return 1 - left / max(1, (self._newest_searched or 0) - evicted)
+
+    @property
+    def is_done(self) -> bool:
+        return len(self.found) == self.most or self.share == 1
 
     def go(self, number: int, has_time: Callable[[], bool]) -> None:
         """Update `found` with the matches up to item `number`, while `has_time()` is true."""
         searched = self._newest_searched  # the `number` of the previous call, if there was one
-        if searched is not None and searched <= number <= searched + self._most:
+        if searched is not None and searched <= number <= searched + self.most:
             # `number` has advanced only a little, so the matches found so far are kept.
             self._add_newer(searched, number)
         else:
             # The first call, or `number` has moved back or far ahead. Start a new search.
             self.found = []
             self._unsearched = self.timeline.items_back_from(number)
+            self._oldest_searched = number + 1
         self._newest_searched = number
         self._add_older(has_time)
 
@@ -274,17 +308,17 @@ class Search:
                 break
             if self._matches(item):
                 new.append((number, item))
-        # `found` begins with the newest match, and holds at most `_most` matches.
+        # `found` begins with the newest match, and holds at most `most` matches.
         self.found[:0] = new
-        del self.found[self._most :]
+        del self.found[self.most :]
 
     def _add_older(self, has_time: Callable[[], bool]) -> None:
         """Search further back, until there are enough matches or `has_time()` is false."""
-        while len(self.found) < self._most and has_time():
+        while len(self.found) < self.most and has_time():
             numbered_item = next(self._unsearched, None)
             if numbered_item is None:
                 break
-            _, item = numbered_item
+            self._oldest_searched, item = numbered_item
             if self._matches(item):
                 self.found.append(numbered_item)
 

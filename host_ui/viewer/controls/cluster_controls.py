@@ -51,6 +51,8 @@ class ClusterControls:
         # Build the Node menu. A replay has no feed, so its actions are disabled.
         actions.add(self._rows(), is_enabled=feed is not None)
         self._menu = actions.menus[NODE]
+        self._menu.insertAction(actions.by_name["power"], faults.heading)
+        self._menu.insertSeparator(actions.by_name["power"])
         links = not_null(self._menu.insertMenu(actions.by_name["fault"], faults.links))
         links.setEnabled(feed is not None)
         self._menu.aboutToShow.connect(lambda: faults.update_labels(actions.by_name))

@@ -12,10 +12,11 @@ from raftnow.host_ui.viewer.widgets.banner import Banner
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
 OWN_APP = "to replace your app, drop its file or folder on this window"
+WALL = "Now drag a line between the nodes, to build a wall."
 
 
 class DemoBanner(Banner):
-    """Says what to try with the running example, until the user has acted on a node.
+    """Says what to try: first with the running example, and then with a wall.
 
     Its `menu` starts another example. See `DemoHooks` for `app_hint` and `app_problems`.
     """
@@ -35,6 +36,7 @@ class DemoBanner(Banner):
         self._simulated = simulated = feed.simulated
         for signal in (topology.touched, topology.switched, topology.divided):
             signal.connect(self.note_obeyed)
+        topology.divided.connect(self._note_wall)
         self.menu = QMenu("Examples", self)
         self.choices = {}
         for name, example in EXAMPLES.items():
@@ -52,13 +54,20 @@ class DemoBanner(Banner):
     def note_obeyed(self) -> None:
         self._feed.obeyed_example = self.example
 
+    def _note_wall(self) -> None:
+        self._feed.has_built_wall = True
+
     def refresh(self) -> None:
         """Mark the example that the nodes report, and show its hint."""
         for name, action in self.choices.items():
             action.setChecked(name == self.example)
 
-        if self.example in (None, self._feed.obeyed_example) or self._app_problems():
+        if self.example is None or self._app_problems():
             self.show_text("")
+            return
+        if self.example == self._feed.obeyed_example:
+            is_due = not self._feed.has_built_wall and len(self._feed.timeline.model.nodes) > 1
+            self.show_text(f"<b>{WALL}</b>" if is_due else "")
             return
         hint = EXAMPLES[self.example].hint if self.example in EXAMPLES else self._app_hint
         is_first = self._feed.obeyed_example is None and self.example in EXAMPLES

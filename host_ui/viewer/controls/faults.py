@@ -13,7 +13,6 @@ from PyQt6.QtWidgets import (
     QLabel,
     QLineEdit,
     QMenu,
-    QMessageBox,
     QTreeWidget,
     QTreeWidgetItem,
     QVBoxLayout,
@@ -31,11 +30,13 @@ from raftnow.client.operations.faults import (
     examples,
     parse,
 )
+from raftnow.host_ui.presentation.headlines import capitalized
 from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.source.feed import Feed
 from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.banner import Banner
+from raftnow.host_ui.viewer.widgets.messages import confirm
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
 HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
@@ -72,6 +73,8 @@ class FaultBanner(Banner):
         self._show_error = show_error
         self._on_edit_in_past = on_edit_in_past
         self.links = QMenu("Cut its link to", self)
+        self.heading = QAction(self)  # The Node menu's first row names its node.
+        self.heading.setEnabled(False)
 
     def refresh(self) -> None:
         """List the network faults that are active at the displayed time."""
@@ -89,9 +92,12 @@ class FaultBanner(Banner):
         for name, (label, _) in self._offers().items():
             actions[name].setText(label)
 
-        # List the other nodes in the submenu that cuts a link.
         model = self._model
         node = self.node
+        name = "No node is selected" if node is None else capitalized(model.label(node))
+        self.heading.setText(name.replace("&", "&&"))
+
+        # List the other nodes in the submenu that cuts a link.
         self.links.clear()
         for other in model.node_ids():
             if node is not None and other != node:
@@ -151,8 +157,7 @@ class FaultBanner(Banner):
         fault = parse(words, feed.link.client.names)
 
         if fault.needs_consent and not (feed.may_inject or feed.simulated):
-            answer = QMessageBox.question(self.window(), "Faults", REAL_BOARDS_QUESTION)
-            feed.may_inject = answer == QMessageBox.StandardButton.Yes
+            feed.may_inject = confirm(self.window(), "Faults", REAL_BOARDS_QUESTION, "Inject")
             if not feed.may_inject:
                 return
 
@@ -192,6 +197,7 @@ class FaultDialog(QDialog):
         self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
 
         self.list = QTreeWidget()
+        self.list.ensurePolished()  # Otherwise the rows get their height without the style sheet.
         self.list.setColumnCount(2)
         self.list.setHeaderHidden(True)
         self.list.setRootIsDecorated(False)
@@ -220,7 +226,9 @@ class FaultDialog(QDialog):
         for widget in (QLabel(HELP), self.list, self.line, self.error_label, buttons):
             layout.addWidget(widget)
         self.list.resizeColumnToContents(0)
-        self.resize(560, 440)
+        self.list.resizeColumnToContents(1)
+        self.list.setSizeAdjustPolicy(QTreeWidget.SizeAdjustPolicy.AdjustToContents)
+        self.resize(self.sizeHint())  # By itself, Qt would use only two thirds of the screen.
 
     def accept(self) -> None:
         """Inject the fault. On an error, show it and keep the dialog open."""

@@ -10,6 +10,8 @@ from raftnow.client.observer.timeline.output import clock_time
 from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.widgets.banner import Banner
 
+_TABLE_EMS = 56
+
 
 class InvariantBanner(Banner):
     """Shows the alarms of the trace checker.
@@ -84,4 +86,6 @@ class InvariantBanner(Banner):
                 cell += f"<br><i>{escape(caveat)}</i>"
             rows += f"<tr><td>{sign}</td><td><b>{escape(name)}</b>&nbsp;</td><td>{cell}</td></tr>"
         summary = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
-        return f"<table cellpadding='2'>{rows}</table><p>{summary}</p>"
+        # A message box would wrap its text into a column that is higher than a small screen.
+        width = _TABLE_EMS * self.fontInfo().pixelSize()
+        return f"<table cellpadding='2' width='{width}'>{rows}</table><p>{summary}</p>"

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from raftnow.client.observer.state.events import Event
 from raftnow.host_ui.presentation.cards import GONE, UNKNOWN, SceneNode
 from raftnow.host_ui.presentation.player import Player
+from raftnow.host_ui.viewer.controls.value_editor import ValueEditor
 from raftnow.host_ui.viewer.panels.empty_store import ADD
 from raftnow.host_ui.viewer.panels.panels import Panels
 from raftnow.host_ui.viewer.topology_view.topology import TopologyView
@@ -44,14 +45,17 @@ class Navigation:
         actions.add_digits(self.select)
 
         topology.picked.connect(self.select)
-        panels.nodes.chosen.connect(lambda _, column: self.select(self._card_of(column).node_id))
+        for table in panels.nodes, panels.boards:
+            table.chosen.connect(lambda _, column: self.select(self._card_of(column).node_id))
         panels.store.chosen.connect(self._on_store_click)
         panels.logs.chosen.connect(self._on_log_click)
         panels.events.chosen.connect(self._on_event_click)
-        panels.timeline.moved.connect(player.hold_at)
+        panels.timeline.lanes.moved.connect(player.hold_at)
         panels.plot.curve.moved.connect(player.hold_at)
         if panels.form is not None:
             panels.form.escaped.connect(self.leave_form)
+            self.editor = ValueEditor(topology, panels.form.set_value)
+            topology.value_picked.connect(self.editor.open)
 
     def select(self, node: int | None) -> None:
         """Select `node` as the target of the Node menu."""
@@ -64,6 +68,7 @@ class Navigation:
         if form is not None:
             form.setEnabled(self._player.live)
             form.refresh()
+            self.editor.refresh()
 
     def leave_form(self) -> None:
         """Take the focus from the form, so that single-key shortcuts work again."""
@@ -75,7 +80,6 @@ class Navigation:
         if not self._player.live:
             self._on_edit_in_past()
         elif form is not None:
-            self._panels.show("store")
             field = form.value if form.key.text() else form.key
             field.setFocus()
 
@@ -108,7 +112,7 @@ class Navigation:
         """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
         if self._details.isChecked():
             self._panels.show("frames")
-            self._panels.frames.show_only(f"entry:{index}", self._player.number)
+            self._panels.frames.show_only(f"entry:{index}")
 
     def _on_event_click(self, event: Event) -> None:
         self._player.hold_at(event.at_ms)

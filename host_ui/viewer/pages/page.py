@@ -10,8 +10,8 @@ Actions       holds the menus and shortcuts of all these
 from collections.abc import Callable, Collection
 from typing import Protocol
 
-from PyQt6.QtCore import QPoint
-from PyQt6.QtWidgets import QGridLayout, QLineEdit, QMenu, QSizePolicy, QVBoxLayout, QWidget
+from PyQt6.QtCore import QPoint, Qt
+from PyQt6.QtWidgets import QGridLayout, QLineEdit, QMenu, QSizePolicy, QSplitter, QWidget
 
 from raftnow.client.connection.link import clock_ms
 from raftnow.client.observer.timeline.recording import RecordingError
@@ -44,6 +44,7 @@ READ_S = 0.008  # time budget for loading a recording in each repaint
 # How the nodes and the column beside them share the width.
 SHARES = 60, 40
 WIDE_LOG_SHARES = 55, 45
+DRAWER_SHARES = 5600, 4400  # of the height, for the nodes and for what Details adds below them
 
 Buttons = dict[str, Callable[[], None]]
 
@@ -196,11 +197,15 @@ class Page(QWidget):
         self.header = Header(self._buttons(), menus, self.commands.by_name["details"])
         self.time_bar = TimeBar(self.player, self.commands.by_name)
         self._menu_bar = self.commands.menu_bar(self.invariants.summary)
-        self._banners = column(self.invariants, self.error_banner, self.faults, hint)
-        self._banners.setSizePolicy(QSizePolicy.Policy.Preferred, QSizePolicy.Policy.Maximum)
-        self._column = column(alarm, self.panels.tabs, *self.panels.sections.values())
-        self.side = Scroller(self._column)
+        for banner in filter(None, (self.invariants, self.error_banner, self.faults, hint)):
+            not_null(self.panels.banners.layout()).addWidget(banner)
+        self.side = Scroller(column(alarm, self.panels.side))
         self.side.setObjectName("side")
+        left = QSplitter(Qt.Orientation.Vertical)
+        left.setChildrenCollapsible(False)
+        left.addWidget(self.topology)
+        left.addWidget(self.panels.drawer)
+        left.setSizes(DRAWER_SHARES)
 
         grid = self._grid = QGridLayout(self)
         grid.setContentsMargins(0, 0, 0, 0)
@@ -209,11 +214,10 @@ class Page(QWidget):
         grid.addWidget(self.header, 1, 0, 1, 2)
         if caption is not None:
             grid.addWidget(caption, 3, 0, 1, 2)
-            self.topology.setMinimumHeight(0)  # In a small window, it would cover the caption.
         grid.addWidget(self.time_bar, 4, 0, 1, 2)
         grid.setRowStretch(2, 1)
         self._shares = WIDE_LOG_SHARES if "members" in self.shows else shares
-        for position, widget in enumerate((self.topology, self.side)):
+        for position, widget in enumerate((left, self.side)):
             widget.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Ignored)
             grid.addWidget(widget, 2, position)
             grid.setColumnStretch(position, self._shares[position])
@@ -249,6 +253,8 @@ class Page(QWidget):
                 self._is_loaded = True
                 self._host.messages.show_error(str(error))
         self.player.advance(clock_ms())
+        if self.panels.frames.is_searching:
+            self.panels.frames.search()
 
     def has_news(self) -> bool:
         """Return True for what must be drawn at once, because it moves or may be brief."""
@@ -257,7 +263,8 @@ class Page(QWidget):
         seen = self._news
         self._news = model.event_count, [node.hardware for node in model.nodes.values()]
         is_moving = player.playing and (player.is_slowed or self.panels.is_moving)
-        return self._news != seen or is_moving or not self._is_loaded
+        is_busy = not self._is_loaded or self.panels.frames.is_searching
+        return self._news != seen or is_moving or is_busy
 
     def draw(self) -> bool:
         """Show the player's moment everywhere. Return True if the picture has changed."""
@@ -331,12 +338,6 @@ class Page(QWidget):
             self._host.preferences.put("details", on)
         self._menu_bar.setVisible(on)
         self.panels.show_details(on)
-        # The banners that come and go are below the log or the tall panel, and never displace it.
-        layout = self._column.layout()
-        assert isinstance(layout, QVBoxLayout)
-        layout.removeWidget(self._banners)
-        below_log = layout.indexOf(self.panels.sections["logs"]) + 1
-        layout.insertWidget(layout.count() if on else below_log, self._banners)
         self.navigation.leave_form()
 
     def _show_frame(self, flight: Flight, at: QPoint) -> None:

@@ -4,7 +4,7 @@ from collections import deque
 
 from PyQt6.QtCore import QPointF, QRectF, Qt
 from PyQt6.QtGui import QColor, QPainter, QPainterPath, QPen
-from PyQt6.QtWidgets import QComboBox, QHBoxLayout, QWidget
+from PyQt6.QtWidgets import QGridLayout, QWidget
 
 from raftnow.client.observer.timeline.series import Point
 from raftnow.client.text.store_text import Key, key_label, natural_order
@@ -12,6 +12,7 @@ from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.panels.time_chart import TimeChart
 from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.choice import Choice
 from raftnow.host_ui.viewer.widgets.theme import look
 
 
@@ -65,14 +66,15 @@ class Curve(TimeChart):
 
         # Draw the values as a step curve.
         path = QPainterPath()
+        x_of = self.axis()
         previous_end_ms = None
         for start_ms, end_ms, value in steps:
-            start = QPointF(self.x_of(start_ms), y_of(value))
+            start = QPointF(x_of(start_ms), y_of(value))
             if start_ms == previous_end_ms:
                 path.lineTo(start)
             else:
                 path.moveTo(start)  # Leave a gap where the key held no numeric value.
-            path.lineTo(self.x_of(end_ms), start.y())
+            path.lineTo(x_of(end_ms), start.y())
             previous_end_ms = end_ms
         painter.strokePath(path, QPen(QColor(look.good), 2))
 
@@ -91,14 +93,14 @@ class PlotPanel(QWidget):
         self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
         self._keys: list[Key] = []
         self.curve = Curve(player)
-        self.choice = QComboBox()
-        self.choice.setAccessibleName("key to plot")
-        self.choice.setSizeAdjustPolicy(QComboBox.SizeAdjustPolicy.AdjustToContents)
+        self.choice = Choice("key to plot")
         self.choice.activated.connect(lambda row: self.choose(self._keys[row]))
-        layout = QHBoxLayout(self)
-        layout.setContentsMargins(theme.MARGIN, theme.GAP, 0, 0)
-        layout.addWidget(self.choice, 0, Qt.AlignmentFlag.AlignTop)
-        layout.addWidget(self.curve, 1)
+        layout = QGridLayout(self)
+        layout.setContentsMargins(theme.MARGIN, 0, theme.GAP, 0)
+        layout.addWidget(self.choice, 0, 0, Qt.AlignmentFlag.AlignLeft)
+        layout.addWidget(self.curve.span, 0, 1, Qt.AlignmentFlag.AlignRight)
+        layout.addWidget(self.curve, 1, 0, 1, 2)
+        layout.setRowStretch(1, 1)
 
     @property
     def _points(self) -> dict[Key, deque[Point]]:

@@ -1,5 +1,6 @@
 """The first keys of a node's store on its card, each above its value. Sizes are in px."""
 
+from collections.abc import Iterator
 from functools import lru_cache
 
 from PyQt6.QtCore import QRectF
@@ -23,8 +24,8 @@ def height_of(node: SceneNode, width: float, rows_max: int) -> float:
     return len(rows) * (_HEIGHT + _GAP) - _GAP
 
 
-def paint(painter: QPainter, node: SceneNode, box: QRectF) -> None:
-    """Paint the values that fit into `box`, and the number of the others."""
+def fields_of(node: SceneNode, box: QRectF) -> Iterator[tuple[Field, QRectF]]:
+    """Yield the values that fit into `box`, and the number of the others, each with its box."""
     rows_max = max(1, int((box.height() + _GAP) // (_HEIGHT + _GAP)))
     for number, row in enumerate(_rows(tuple(node.values), node.other_keys, box.width(), rows_max)):
         left = box.left()
@@ -32,8 +33,13 @@ def paint(painter: QPainter, node: SceneNode, box: QRectF) -> None:
         spare = (box.width() - _width_of(row)) / len(row)
         for field in row:
             width = _width_of([field]) + spare
-            _paint_field(painter, node, field, QRectF(left, top, width, _HEIGHT))
+            yield field, QRectF(left, top, width, _HEIGHT)
             left += width + _GAP
+
+
+def paint(painter: QPainter, node: SceneNode, box: QRectF) -> None:
+    for field, its_box in fields_of(node, box):
+        _paint_field(painter, node, field, its_box)
 
 
 def _paint_field(painter: QPainter, node: SceneNode, field: Field, box: QRectF) -> None:

@@ -23,6 +23,12 @@ def _cell(text: str) -> str:
     return '"' + text.replace('"', '""') + '"' if needs_quotes else text
 
 
+def turn_to(section: QWidget) -> None:
+    """Make Ctrl+C copy the panel in `section`, as a click on that panel would."""
+    for copier in section.findChildren(Copier):
+        copier.turn = next(_turns)
+
+
 class Copier(QObject):
     """Takes Ctrl+C from `widget`.
 

@@ -60,6 +60,21 @@ def elided(text: str, width: float, px: float, bold: bool = False) -> str:
     return QFontMetricsF(font_of(px, bold)).elidedText(text, Qt.TextElideMode.ElideRight, width)
 
 
+@lru_cache(maxsize=512)
+def wrapped(text: str, width: float, px: float) -> tuple[str, ...]:
+    """Break `text` at spaces, into lines that fit into `width` unless they are a single word."""
+    if text_width(text, px) <= width:
+        return (text,)
+    first, *others = text.split(" ")
+    lines = [first]
+    for word in others:
+        if text_width(f"{lines[-1]} {word}", px) <= width:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(word)
+    return tuple(lines)
+
+
 def draw_text(
     painter: QPainter,
     box: QRectF,

@@ -1,4 +1,4 @@
-"""Message boxes that are not modal, so that the viewer keeps updating."""
+"""Message boxes. Only a question is modal."""
 
 from collections.abc import Callable, Mapping
 
@@ -9,6 +9,16 @@ from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
 Offers = Mapping[str, Callable[[], object]] | None
+
+
+def confirm(parent: QWidget | None, title: str, question: str, verb: str) -> bool:
+    """Ask `question`, and return True if the user clicks `verb`. Enter and Escape cancel."""
+    button = QMessageBox.StandardButton
+    box = QMessageBox(QMessageBox.Icon.NoIcon, title, question, button.Yes | button.Cancel, parent)
+    box.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
+    not_null(box.button(button.Yes)).setText(verb)
+    box.setDefaultButton(button.Cancel)
+    return box.exec() == button.Yes
 
 
 class Messages:

@@ -1,4 +1,4 @@
-"""The sections of the column beside the nodes. Details shows one at a time, with tabs."""
+"""The sections that hold the panels, and the tabs of Details."""
 
 from collections.abc import Iterable
 
@@ -66,7 +66,7 @@ def _title_of(name: str) -> str:
 
 
 class Section(QFrame):
-    """The `panel` with this `name`, below its title and its `subtitle`."""
+    """The `panel` with this `name`, below a `head` with its title and its `subtitle`."""
 
     def __init__(self, name: str, panel: QWidget) -> None:
         super().__init__()
@@ -78,7 +78,8 @@ class Section(QFrame):
         self.subtitle.setObjectName("dim")
         self.subtitle.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
 
-        head = QHBoxLayout()
+        self.head = QWidget()
+        head = QHBoxLayout(self.head)
         head.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, 0)
         head.setSpacing(theme.GAP)
         head.addWidget(title)
@@ -87,7 +88,7 @@ class Section(QFrame):
         layout = QVBoxLayout(self)
         layout.setContentsMargins(0, 0, 0, 4)
         layout.setSpacing(2)
-        layout.addLayout(head)
+        layout.addWidget(self.head)
         layout.addWidget(panel, 1)
 
 
@@ -98,11 +99,10 @@ class Tabs(QFrame):
 
     def __init__(self, names: Iterable[str]) -> None:
         super().__init__()
-        self.setObjectName("section")
         self.setSizePolicy(QSizePolicy.Policy.Preferred, QSizePolicy.Policy.Fixed)
         self.buttons: dict[str, QToolButton] = {}
         row = QHBoxLayout(self)
-        row.setContentsMargins(theme.GAP, theme.GAP, theme.GAP, theme.GAP)
+        row.setContentsMargins(theme.GAP, 6, theme.GAP, 6)
         row.setSpacing(3)
         for name in names:
             button = QToolButton()

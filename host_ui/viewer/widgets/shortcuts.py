@@ -58,4 +58,4 @@ def help_text(rows: Iterable[ActionSpec]) -> str:
     lines = "".join(f"<tr>{left}{right}</tr>" for left, right in pairs)
     # Keep the message box from breaking lines. &#8288; is a word joiner, needed in "Ctrl++".
     lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")
-    return f"<table cellpadding='1'>{lines}</table>"
+    return f"<table cellpadding='4'>{lines}</table>"

@@ -8,6 +8,7 @@ from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
 
 from raftnow.client.observer.state.node_state import APP_ERROR
 from raftnow.host_ui.presentation.examples import ABOUT, EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.viewer.controls.demo_panels import WALL
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import (
     LEFT,
@@ -56,7 +57,7 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
     # Follow the hint: press a node's button, then switch the leader off and on.
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true", "lamp = false"]] * 5)
-    assert not window.demo.isVisible(), "the hint has been obeyed"
+    assert WALL in window.demo.label.text(), "the first hint has been obeyed"
 
     leader = window.model.leader()
     click_switch(window, qtbot, leader)

@@ -1,16 +1,25 @@
 """The layout of Details, and what a small window or a small cluster must still show."""
 
+from itertools import count
+from types import SimpleNamespace
+
 import pytest
 from PyQt6.QtCore import QPoint, QRectF
 from PyQt6.QtWidgets import QMenuBar, QToolButton
 
+from raftnow.client.observer.state.events import COMMIT, Event
+from raftnow.client.observer.timeline.timeline import Live
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.presentation.player import Player
+from raftnow.host_ui.viewer.panels import frames
+from raftnow.host_ui.viewer.panels.timeline import TimelinePanel
 from raftnow.host_ui.viewer.topology_view import host_link
 from raftnow.tools.demo.demo import Demo
-from tests.host_ui.viewer.user import drawn_texts, fill
+from tests.host_ui.viewer.user import drawn_texts, fill, show_panel, submit
 
 pytestmark = [pytest.mark.costly, pytest.mark.needs("font")]
+DAY_MS = 86_400_000
 
 
 def test_details_has_one_row_of_tabs_and_more_events_in_a_larger_window(
@@ -31,7 +40,7 @@ def test_details_has_one_row_of_tabs_and_more_events_in_a_larger_window(
             rows.append(view.viewport().height() // view.sizeHintForRow(0))
 
             tabs = [tab for tab in window.findChildren(QToolButton) if tab.isVisible()]
-            assert rows[-1] >= {720: 8, 1080: 16}[window.height()]
+            assert rows[-1] >= {720: 8, 1080: 10}[window.height()]
             assert len({tab.mapTo(window, QPoint()).y() for tab in tabs}) == 1
             assert all(tab.width() >= tab.sizeHint().width() for tab in tabs)
 
@@ -83,3 +92,54 @@ def test_three_cards_grow_with_the_window(open_window, qtbot, tmp_path, size):
         qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
 
     assert window.topology.boxes[1].width() > window.topology.width() / 3
+
+
+def test_frames_are_a_table_and_a_filter_says_when_it_has_finished(window, qtbot, monkeypatch):
+    submit(window, qtbot, "set", 2, 34)
+    qtbot.wait(2000)
+    show_panel(window, "frames")
+    panel = window.panels.frames.list
+    seconds = count(0, 0.001)  # Each item that is searched takes 1 ms.
+    monkeypatch.setattr(frames, "time", SimpleNamespace(perf_counter=lambda: next(seconds)))
+
+    panel.line.setText("entry:5")
+    qtbot.waitUntil(lambda: panel.status.text().startswith("searching"))
+    qtbot.waitUntil(lambda: panel.status.text() == "1 found")
+
+    _, *cells, size, summary = (panel.model.index(0, at).data() for at in range(7))
+    assert cells == ["1", "all", "Append", "1"]
+    assert 50 < int(size) <= 250
+    assert summary.startswith("[2] = 34")
+
+
+def test_timeline_fits_a_day_and_draws_one_commit_for_each_pixel(qtbot):
+    timeline = Live("day", 0)
+    timeline.tick(DAY_MS)
+    timeline.events.extend(Event(at_ms, COMMIT, 1, "") for at_ms in range(0, DAY_MS, 1000))
+    panel = TimelinePanel(Player(timeline, live=False))
+    qtbot.addWidget(panel)
+    panel.resize(800, 200)
+    lanes = panel.lanes
+
+    lanes.span.setCurrentText("fit all")
+    panel.refresh()
+    panel.grab()
+
+    assert lanes.time_range() == (0, DAY_MS)
+    assert 0.8 * lanes.width() < len(list(lanes._commit_positions())) <= lanes.width()
+    assert 4 <= len(lanes.ticks()) <= 8
+    assert all(word in panel.legend.text() for word in ("leader", "candidate", "unreachable"))
+
+
+def test_narrow_entry_shows_its_command(window, qtbot):
+    window.resize(1280, 720)
+    for value in range(30, 37):
+        submit(window, qtbot, "set", 2, value)
+    qtbot.wait(200)
+    columns = window.panels.logs._columns()
+
+    texts = {drawn.text for drawn in drawn_texts(window.panels.logs)}
+
+    narrow = [one.cells[0].text for one in columns if one.is_narrow]
+    assert narrow
+    assert all(text.removeprefix("[2] ") in texts for text in narrow)

@@ -94,8 +94,8 @@ def test_viewer_without_a_link_says_what_to_do_and_recovers(testbed, open_window
 
 
 def test_fault_is_injected_only_after_consent(testbed, open_window, qtbot, monkeypatch):
-    answers = [QMessageBox.StandardButton.No, QMessageBox.StandardButton.Yes]
-    monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
+    answers = [QMessageBox.StandardButton.Cancel, QMessageBox.StandardButton.Yes]
+    monkeypatch.setattr(QMessageBox, "exec", lambda *_: answers.pop(0))
     window = open_window(testbed)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
 
@@ -116,7 +116,7 @@ def test_fault_is_injected_only_after_consent(testbed, open_window, qtbot, monke
 def test_dragged_line_partitions_virtual_boards_and_a_click_heals_them(
     testbed, open_window, qtbot, monkeypatch
 ):
-    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+    monkeypatch.setattr(QMessageBox, "exec", lambda *_: QMessageBox.StandardButton.Yes)
     window = open_window(testbed)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
     leader = window.model.leader()

@@ -125,10 +125,10 @@ def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     assert window.panels.form.value.text() == "k p"
 
 
-def test_node_menu_has_six_actions_and_switches_the_node_off_and_on(open_window, qtbot, tmp_path):
+def test_node_menu_names_its_node_and_switches_it_off_and_on(open_window, qtbot, tmp_path):
     def texts():
         menu.aboutToShow.emit()
-        return [action.text().replace("&", "") for action in menu.actions() if action.isVisible()]
+        return [action.text().replace("&", "") for action in menu.actions() if action.text()]
 
     with Demo(3, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo)
@@ -137,14 +137,14 @@ def test_node_menu_has_six_actions_and_switches_the_node_off_and_on(open_window,
         leader = window.model.leader()
         window.navigation.select(leader)
         menu = window.commands.menus[NODE]
-        assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
-        assert texts()[4:] == ["Cut its link to", "Other faults…"]
+        assert texts()[:3] == [f"Node {leader}", "Switch off", "Split off"]
+        assert texts()[3:] == ["Pause for 2 s", "Step down", "Cut its link to", "Other faults…"]
 
-        menu.actions()[0].trigger()
+        menu.actions()[2].trigger()
         qtbot.waitUntil(lambda: window.topology.scene.nodes[leader].word == "switched off")
-        assert texts()[0] == "Switch on"
+        assert texts()[1] == "Switch on"
 
-        menu.actions()[0].trigger()
+        menu.actions()[2].trigger()
         qtbot.waitUntil(lambda: window.topology.scene.nodes[leader].style != GONE)
 
 
@@ -351,8 +351,8 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
     # The simulation's controls are falsy if the nodes are real boards.
     simulated.__bool__.return_value = False
     buttons = QMessageBox.StandardButton
-    answers = [buttons.No, buttons.Yes]
-    monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
+    answers = [buttons.Cancel, buttons.Yes]
+    monkeypatch.setattr(QMessageBox, "exec", lambda *_: answers.pop(0))
     # The user declines to split node 4 off.
     press(qtbot, window, "4P")
     assert injected_faults(window) == []

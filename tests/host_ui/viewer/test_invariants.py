@@ -95,7 +95,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
 
     events = window.panels.events.model.rows
     row = next(row for row, event in enumerate(events) if "<img" in event.text)
-    texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
+    texts.append(window.panels.events.model.index(row, 1).data(Qt.ItemDataRole.ToolTipRole))
 
     def hover():
         """Hover over node 1, and return whether its tooltip shows `evil` as the app.

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from PyQt6.QtCore import QPoint, QPointF, QSettings, QSize, Qt
-from PyQt6.QtGui import QFontDatabase, QWheelEvent
+from PyQt6.QtGui import QColor, QFontDatabase, QWheelEvent
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.client.observer.state.events import FAILURE, Event
@@ -22,13 +22,14 @@ from raftnow.firmware.store.kvstore import set_command, swap_command
 from raftnow.host_ui.presentation.player import Moment, Player
 from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.host_ui.presentation.store_table import UNKNOWN
-from raftnow.host_ui.viewer.panels import events, tables
+from raftnow.host_ui.viewer.panels import frames, tables
 from raftnow.host_ui.viewer.panels.log_view import LogView
 from raftnow.host_ui.viewer.panels.output import Output
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
 from raftnow.raft.wire.message import COMMAND
 from tests.client.observer.frame_source import FrameSource
+from tests.host_ui.viewer.legibility import CONTRAST_MIN, contrast
 from tests.host_ui.viewer.user import (
     close_popup,
     drawn_texts,
@@ -106,7 +107,7 @@ def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     assert message.prev_index == 4
 
     fields = window.panels.frames.fields.toPlainText().split("\n")
-    assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
+    assert fields[fields.index("entry 5") + 1].startswith("set key 2 to 34 ")
 
 
 @pytest.mark.costly
@@ -114,7 +115,7 @@ def test_new_frames_do_not_scroll_the_fields_of_the_selected_frame(window, qtbot
     show_panel(window, "frames")
     frames = window.panels.frames
     qtbot.waitUntil(lambda: frames.list.model.rows)
-    frames.list.view.setCurrentIndex(frames.list.model.index(len(frames.list.model.rows) - 1))
+    frames.list.view.setCurrentIndex(frames.list.model.index(len(frames.list.model.rows) - 1, 0))
     qtbot.wait(50)
     bar = frames.fields.verticalScrollBar()
     bar.setValue(10)
@@ -131,7 +132,9 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     timeline.take(
         frame for frame in RandomRecording(3).items(900) if isinstance(frame, ReceivedFrame)
     )
-    panel = events.Frames(Player(timeline, live=False))
+    player = Player(timeline, live=False)
+    player.go(timeline.last_ms)
+    panel = frames.Frames(player)
     read_item = timeline.item
 
     def record_and_read(number):
@@ -140,12 +143,12 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
 
     monkeypatch.setattr(timeline, "item", record_and_read)
     # Each look at the clock advances it by 1 ms.
-    monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
+    monkeypatch.setattr(frames, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
     qtbot.addWidget(panel)
-    # No frame matches, so an unlimited search would read all 800 items, backwards.
-    panel.show_only("src:99", 800)
+    # No frame matches, so an unlimited search would read all items, backwards.
+    panel.show_only("src:99")
 
-    assert read_numbers[0] == 800
+    assert read_numbers[0] == timeline.count > 600
     assert 100 < len(read_numbers) < 300
 
 
@@ -169,7 +172,10 @@ def test_flash_lifetime_is_unknown_until_a_node_has_an_estimate():
     """A node that has just started reports 0 years, however fast it wears its flash."""
     node = NodeState(node_id=1, last_seen_ms=0, wear=Wear(years=0))
 
-    rows = {line.head: line.cells for line in tables.nodes_table(Model(nodes={1: node}))}
+    rows = {
+        line.head: line.cells
+        for line in tables.nodes_table(Model(nodes={1: node}), tables.BOARD_FACTS)
+    }
 
     assert [cell.text for cell in rows["flash, years"]] == [UNKNOWN]
 
@@ -188,7 +194,9 @@ def test_tooltip_names_a_role_that_does_not_fit(count, is_distant, text, tip):
     nodes[1].unreachable = True
     nodes[1].is_distant = is_distant
 
-    rows = {line.head: line.cells for line in tables.nodes_table(Model(nodes=nodes))}
+    rows = {
+        line.head: line.cells for line in tables.nodes_table(Model(nodes=nodes), tables.RAFT_FACTS)
+    }
 
     assert (rows["role"][0].text, rows["role"][0].tip) == (text, tip)
 
@@ -255,7 +263,6 @@ def test_screen_readers_get_the_text_of_each_label(window):
 
 @pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT])
 def test_text_has_enough_contrast(look):
-    """WCAG 2 requires a contrast ratio of 4.5 to 1 for text."""
     backgrounds = [look.window, look.panel, look.field, look.differs, look.fresh]
     backgrounds += [getattr(look, theme.term_colour(term)) for term in range(theme._TERM_COLOURS)]
     pairs = [(look.text, background) for background in backgrounds]
@@ -263,17 +270,7 @@ def test_text_has_enough_contrast(look):
     for meaning in look.lead, look.campaign, look.good, look.bad, look.flight:
         pairs += [(meaning, look.panel), (meaning, look.board), (look.on_bright, meaning)]
     for text, background in pairs:
-        light, dark = sorted((luminance(text), luminance(background)), reverse=True)
-        wcag_contrast_ratio = (light + 0.05) / (dark + 0.05)
-        assert wcag_contrast_ratio >= 4.5, (text, background)
-
-
-def luminance(colour):
-    """Return the relative luminance of a colour like "#rrggbb", as WCAG 2 defines it."""
-    parts = [int(colour[at : at + 2], 16) / 255 for at in (1, 3, 5)]
-    # Undo the gamma curve of sRGB.
-    red, green, blue = (p / 12.92 if p <= 0.03928 else ((p + 0.055) / 1.055) ** 2.4 for p in parts)
-    return 0.2126 * red + 0.7152 * green + 0.0722 * blue
+        assert contrast(QColor(text), QColor(background)) >= CONTRAST_MIN, (text, background)
 
 
 def assert_nothing_is_cut_off(window):
@@ -289,16 +286,13 @@ def assert_nothing_is_cut_off(window):
             assert shown.width() >= needed.width() - tolerance_px, (widget.text(), shown, needed)
             assert shown.height() >= needed.height() - tolerance_px, (widget.text(), shown, needed)
 
-    for table in (window.panels.store, window.panels.nodes):
+    for table in (window.panels.store, window.panels.nodes, window.panels.boards):
         if table.isVisible():
             assert table.rowCount()
             assert table.verticalScrollBar().maximum() == 0
             assert table.horizontalScrollBar().maximum() == 0
 
     assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
-    if window.panels.frames.isVisible():
-        view = window.panels.frames.list.view
-        assert view.sizeHintForColumn(0) <= view.width()
 
 
 def settle(window, qtbot):
@@ -319,7 +313,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
 
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
-    for panel in window.panels.sections:
+    for panel in window.panels.tabs.buttons:
         window.panels.show(panel)
         settle(window, qtbot)
         assert_nothing_is_cut_off(window)
@@ -341,12 +335,12 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
     assert window.width() < space.width()
 
 
-def test_tab_opens_its_panel_in_place_of_the_others_until_details_is_off(window):
+def test_details_adds_the_panel_of_its_tab_to_the_store_and_the_log(window):
     window.header.buttons["Details"].click()
-    assert open_panels(window) == {"events"}
+    assert open_panels(window) == DEFAULT_PANELS
     for name, tab in window.panels.tabs.buttons.items():
         tab.click()
-        assert open_panels(window) == {name}
+        assert open_panels(window) == {"store", "logs", name}
 
     window.header.buttons["Details"].click()
     assert open_panels(window) == DEFAULT_PANELS
@@ -374,10 +368,10 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
 
     # Wait until the last step is 12 pixels wide, and then sample a pixel near its middle.
     start_ms, _, _ = curve.steps()[-1]
-    qtbot.waitUntil(lambda: curve.x_of(start_ms) < curve.x_of(window.player.at_ms) - 12)
+    qtbot.waitUntil(lambda: curve.axis()(start_ms) < curve.axis()(window.player.at_ms) - 12)
 
     lowest_value_y = int(curve.bottom_px() - curve.fontMetrics().height() / 2)
-    colour = curve.grab().toImage().pixelColor(round(curve.x_of(start_ms)) + 5, lowest_value_y)
+    colour = curve.grab().toImage().pixelColor(round(curve.axis()(start_ms)) + 5, lowest_value_y)
     assert colour.lightness() > 120, "the lowest value is drawn at the bottom"
 
 
@@ -426,13 +420,13 @@ def test_mouse_wheel_does_not_turn_set_into_delete(window):
         turn = QPointF(), QPointF(), QPoint(), QPoint(0, -120)
         QApplication.sendEvent(what, QWheelEvent(*turn, *keys, Qt.ScrollPhase.NoScrollPhase, False))
 
-    assert what.currentData() == "set"
+    assert what.currentText() == "set"
 
 
 @pytest.mark.costly
 def test_form_does_not_send_the_deletion_of_a_missing_key(window):
     form = window.panels.form
-    form.what.setCurrentIndex(form.what.findData("delete"))
+    form.what.setCurrentText("delete")
     fill(window, 3, "ghost")
 
     form.submit()

@@ -45,8 +45,8 @@ class RandomUser:
         for module in (link, page, ticker):
             monkeypatch.setattr(module, "clock_ms", lambda: clock_ms() + self._skipped_ms)
         # A modal dialog would wait for ever.
-        answers = QMessageBox.StandardButton.Discard, QMessageBox.StandardButton.Cancel
-        monkeypatch.setattr(QMessageBox, "question", lambda *_: self.random.choice(answers))
+        answers = QMessageBox.StandardButton.Yes, QMessageBox.StandardButton.Cancel
+        monkeypatch.setattr(QMessageBox, "exec", lambda *_: self.random.choice(answers))
         for dialog in ("getOpenFileName", "getSaveFileName"):
             monkeypatch.setattr(QFileDialog, dialog, lambda *_, **__: ("", ""))
         monkeypatch.setattr(Window, "close", lambda *_: None)
@@ -93,6 +93,7 @@ class RandomUser:
         boxes = [placed.box for placed in view.marks_in_flight()] * 3
         boxes += [box for box, _, _ in view.parts.areas]
         boxes += [*view.boxes.values(), *map(view.switch_of, view.boxes)]
+        boxes += [box for node in view.boxes for _, box in view.editable_values(node)[:1]]
         if boxes:
             self._qtbot.mouseClick(view, LEFT, pos=self.random.choice(boxes).center().toPoint())
 

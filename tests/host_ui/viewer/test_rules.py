@@ -219,7 +219,7 @@ def test_legend_is_outside_the_log_and_does_not_predict_which_entry_survives(bro
     rows = read_log(broken.panels.logs).rows
 
     assert legend.isVisible()
-    assert legend.text().startswith("hollow: its node does not know that it is committed")
+    assert legend.text().startswith("hollow: not known to be committed")
     assert (rows[1][-1].text, rows[1][-1].is_hollow) == ("x = 1", True)
     assert not any(cell.is_struck for cells in rows.values() for cell in cells)
 

@@ -54,7 +54,7 @@ def prepare(window, name):
 def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtbot, monkeypatch):
     # As on real boards, the key for the power restarts a node.
     simulated.__bool__.return_value = False
-    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+    monkeypatch.setattr(QMessageBox, "exec", lambda *_: QMessageBox.StandardButton.Yes)
     window = open_window(cluster)
     window.file_dialogs = 0
 

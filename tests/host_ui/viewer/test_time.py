@@ -77,7 +77,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     qtbot.waitUntil(lambda: (old_leader.role, old_leader.term) == (FOLLOWER, 2))
 
     show_panel(recorded, "timeline")
-    lanes = recorded.panels.timeline
+    lanes = recorded.panels.timeline.lanes
     qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
 
     # Pause, and zoom in.
@@ -96,7 +96,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     # Find the segment in which node 1 led, and click its middle.
     start_ms, end_ms, _, _ = segments[roles.index((LEADER, 1))]
     top, height = lanes._lane_extent(0)
-    point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + height / 2)
+    point = QPointF((lanes.axis()(start_ms) + lanes.axis()(end_ms)) / 2, top + height / 2)
     assert "node 1: leader in term 1" in lanes.describe(point)
 
     qtbot.mouseClick(lanes, Qt.MouseButton.LeftButton, pos=point.toPoint())
@@ -111,7 +111,7 @@ def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
 
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
-    recorded.panels.events.view.clicked.emit(rows.index(row))
+    recorded.panels.events.view.clicked.emit(rows.index(row, 1))
     assert recorded.player.at_ms == rows.rows[row].at_ms
     assert recorded.topology.selected == 1
 

@@ -83,7 +83,7 @@ def test_form_highlights_and_explains_an_invalid_field(window, node, key, value,
 @pytest.mark.costly(fast_cases=1)
 def test_form_highlights_an_expected_value_that_is_too_large(window, expected):
     form = window.panels.form
-    form.what.setCurrentIndex(form.what.findData("set if"))
+    form.what.setCurrentText("set if")
     fill(window, 1, "new", 1)
     form.expected.setText(expected)
 
@@ -112,7 +112,7 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
 
         # The form itself rejects invalid input, and marks the field that is wrong.
         form = window.panels.form
-        form.what.setCurrentIndex(form.what.findData("set"))
+        form.what.setCurrentText("set")
         for key, value, field, words in (
             ("k" * 33, 1, form.key, "must have 1 to 32 bytes"),
             ("guests", "two", form.value, "must be a number, like the current value (2)"),

@@ -10,6 +10,7 @@ from raftnow.client.observer.state.notes import Note, NoteKind
 from raftnow.host_ui.presentation.log_table import COMMITTED
 from raftnow.host_ui.presentation.player import LOOKAHEAD_MS
 from raftnow.host_ui.viewer.pages.page import TEXT_MS
+from raftnow.host_ui.viewer.panels.tables import RAFT_FACTS
 from raftnow.host_ui.viewer.window import Window
 
 LEFT = Qt.MouseButton.LeftButton
@@ -50,15 +51,17 @@ def event_words(window):
 
 
 def show_panel(window, name):
-    """Switch Details on, and click the tab of the panel `name`."""
+    """Switch Details on, and click the tab of the panel `name`, if it has one."""
     window.commands.by_name["details"].setChecked(True)
-    window.panels.tabs.buttons[name].click()
+    if tab := window.panels.tabs.buttons.get(name):
+        tab.click()
 
 
 def node_fact(window, node, name):
-    """Return the text in the row `name` of the Nodes panel for `node`."""
-    show_panel(window, "nodes")
-    cells = {line.head: line.cells for line in window.panels.nodes.lines}.get(name, ())
+    """Return the text in the row `name` of the Nodes or Boards panel for `node`."""
+    panel = "nodes" if name in [label for label, _, _ in RAFT_FACTS] else "boards"
+    show_panel(window, panel)
+    cells = {line.head: line.cells for line in getattr(window.panels, panel).lines}.get(name, ())
     return cells[node - 1].text if node <= len(cells) else None
 
 
@@ -97,7 +100,7 @@ def fill(window, node, key, *values):
 def submit(window, qtbot, operation, key, *values):
     """Submit the operation `operation` through node 3, and return the result text."""
     form = window.panels.form
-    form.what.setCurrentIndex(form.what.findData(operation))
+    form.what.setCurrentText(operation)
     fill(window, 3, key, *values)
     form.submit()
     qtbot.waitUntil(lambda: form.command.finished)
