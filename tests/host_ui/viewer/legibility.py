@@ -124,7 +124,8 @@ def _view_faults(view: QAbstractItemView) -> Iterator[str]:
     points = [(x, y) for y in range(2, viewport.height(), 8) for x in range(2, viewport.width(), 8)]
     cells = {view.indexAt(QPoint(*point)) for point in points}
     cells = sorted((cell for cell in cells if str(cell.data() or "").strip("·– ")), key=_place)
-    cells = [cell for cell in cells if viewport.rect().contains(view.visualRect(cell).center())]
+    # A row that is scrolled half out of view does not count.
+    cells = [cell for cell in cells if 0 < view.visualRect(cell).center().y() < viewport.height()]
     with mock.patch.object(QFontMetricsF, "elidedText", return_value="…") as elide:
         viewport.grab()
     yield from (f"{call.args[0]!r} is cut short" for call in elide.mock_calls)
