@@ -28,8 +28,7 @@ def build_folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("built")
     # The portable tests import from all of these folders.
     paths = [*FILES, *ROOT.glob("client/*/*.py")]
-    paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("tests/rigs/network/*.py")]
-    paths += ROOT.glob("tests/rigs/common/*.py")
+    paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("tests/rigs/portable/*.py")]
     scripts = [path.read_bytes() for path in paths]
 
     for name, source in inlined_sources(scripts=scripts).items():

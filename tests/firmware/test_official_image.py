@@ -75,10 +75,9 @@ STAND_INS = [
     "raftnow/tools/sim/medium/memory_router.py",
     "raftnow/tools/sim/medium/wifi_driver.py",
     "tests/rigs/__init__.py",
-    "tests/rigs/common/__init__.py",
-    "tests/rigs/common/rng.py",
-    "tests/rigs/network/__init__.py",
-    "tests/rigs/network/memory_broker.py",
+    "tests/rigs/portable/__init__.py",
+    "tests/rigs/portable/rng.py",
+    "tests/rigs/portable/memory_broker.py",
 ]
 
 START = b"""\

@@ -24,7 +24,7 @@ from raftnow.raft.wire.message import (
     SUCCESS,
     VOTE_REQUEST,
 )
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.network import (
     Network,
     drain,

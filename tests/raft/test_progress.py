@@ -7,7 +7,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import APPEND, COMMAND, CONFIGURATION, LEADER
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.network import LONG_MS, Network, voters_of
 
 # A follower must be up to date after this many heartbeats and their acks.

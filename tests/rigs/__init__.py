@@ -25,7 +25,10 @@ What they and the tests run on:
     chip/             an emulated chip that runs the official MicroPython image
     unix_port/        runs the tests of board code on MicroPython's Unix port
     simulated_time/   one clock for the host's code, virtual boards and the demo
-    network/          a router, a broker, other clusters, and the host's sockets
+    network/          a router, other clusters, and the host's sockets
     downloads/        fetches the official images, and the libraries of the examples
-    common/           random numbers, worker processes, scenario files, and apps with locks
+    common/           worker processes, scenario files, and apps with locks
+    portable/         what also runs on MicroPython: random numbers, a broker, a flash chip
+
+What runs only on MicroPython is in a rig's folder on_board/.
 """

@@ -9,7 +9,7 @@ Start with selftest.py, which has the steps in their order. From the top down:
     lock.py               the check of a hung lock holder
     duplicates.py         the check of repeated writes
     speed.py              latency, throughput and failover, beside those of the model
-    inspection.py         each board's chip, heap and times, through inspection_on_board.py
+    inspection.py         each board's chip, heap and times
     crash_logs.py         what the nodes have logged meanwhile
     harness.py            what the steps above share
     app_swap.py           replaces the owner's app with the test's, and puts it back
@@ -18,5 +18,5 @@ Start with selftest.py, which has the steps in their order. From the top down:
     observer.py           restarts, elections and frames, as the host overhears them
     cables.py             the boards on USB: their resets, their output, and the link through them
     results.py            checks and measurements
-    raftnow_selftest.py   the app that the nodes run meanwhile
+    on_board/             what the boards run: the test's app, and their part of the inspection
 """

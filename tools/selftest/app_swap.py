@@ -26,7 +26,8 @@ from raftnow.tools.admin import backup, settings
 from raftnow.tools.admin.saved_time import SavedTime
 from raftnow.tools.admin.upload import read_app_statuses, send
 from raftnow.tools.app import packing
-from raftnow.tools.selftest import clients, raftnow_selftest
+from raftnow.tools.selftest import clients
+from raftnow.tools.selftest.on_board import raftnow_selftest
 from raftnow.tools.selftest.results import ids
 
 PATIENCE_S = 60  # for anything that a working cluster does within seconds

@@ -6,7 +6,7 @@ from raftnow.client.protocol.requests import DONE, Command
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.selftest.app_swap import PATIENCE_S, commit
 from raftnow.tools.selftest.harness import Harness
-from raftnow.tools.selftest.raftnow_selftest import SCRATCH
+from raftnow.tools.selftest.on_board.raftnow_selftest import SCRATCH
 from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, result_of
 
 GUARANTEE = "a repeated write is applied only once"

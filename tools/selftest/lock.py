@@ -10,7 +10,7 @@ from collections import deque
 from raftnow.client.observer.timeline.timeline import Live
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.tools.selftest.harness import Harness
-from raftnow.tools.selftest.raftnow_selftest import ENTERED, HANG_MS, SIGN_OF_LIFE
+from raftnow.tools.selftest.on_board.raftnow_selftest import ENTERED, HANG_MS, SIGN_OF_LIFE
 from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, result_of
 
 GUARANTEE = "a hung lock holder is stopped in time"

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from raftnow.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
 from raftnow.tools.selftest.harness import Harness
-from raftnow.tools.selftest.raftnow_selftest import WRITERS
+from raftnow.tools.selftest.on_board.raftnow_selftest import WRITERS
 from raftnow.tools.selftest.results import NO_ROOM, Metric, left_out
 from raftnow.tools.sim.timing.chips import Chip
 from raftnow.tools.sim.workloads.timed_cluster import TimedCluster

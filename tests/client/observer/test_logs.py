@@ -6,7 +6,7 @@ from raftnow.client.observer.state.logs import ObservedLog
 from raftnow.firmware.frame_types import STATUS
 from raftnow.raft.wire.message import ACK, FOLLOWER, SUCCESS, VOTE_REQUEST
 from tests.client.observer.frame_source import FrameSource
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 
 
 def terms(log, last=None):

@@ -7,7 +7,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_co
 from raftnow.raft import membership
 from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.wire.message import APPEND, LEADER, LEARNER, REMOVED
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.app_nodes import TURN_MS, Nodes, together
 from tests.support.portable.network import raises
 

@@ -8,7 +8,7 @@ from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.board import files as board_files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.app_folder import (
     BLOCK,
     FILES,

@@ -4,7 +4,7 @@ import os
 
 from raftnow.firmware.board import files as board_files
 from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.app_folder import (
     BLOCK,
     FILES,

@@ -6,7 +6,7 @@ from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.raft.state.log import Log
 from raftnow.raft.state.snapshot_data import Snapshot
 from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR, FlashPowerCut, MemoryFlash
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.backends import IMAGE, blank_flash, erased_header
 from tests.support.portable.network import raises
 

@@ -9,7 +9,7 @@ from raftnow.firmware.store.kvstore import (
     AS_OWNER,
     set_command,
 )
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.entity_testbed import BASE, EntityTestbed, expire
 
 EXCLUDED = {"exclude": True}

@@ -5,7 +5,7 @@ from raftnow.firmware.flash.ring_storage import SECTOR, RingStorage
 from raftnow.firmware.frame_types import JOINED, LOST, NEW
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.network import raises
 from tests.support.portable.testbed import Testbed
 

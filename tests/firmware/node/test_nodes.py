@@ -8,7 +8,7 @@ from raftnow.firmware.node import admin
 from raftnow.firmware.store.encoding import NAME_MAX_BYTES
 from raftnow.raft import membership
 from raftnow.raft.wire.message import LEARNER, MEMBER_TIMERS, RESULT, VOTER
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable import testbed as testbeds
 from tests.support.portable.network import make_message, raises
 

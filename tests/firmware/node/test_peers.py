@@ -14,7 +14,7 @@ from raftnow.raft.wire.message import (
     VOTE_REQUEST,
     id_of,
 )
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.network import make_message
 from tests.support.portable.testbed import Testbed
 

@@ -1,7 +1,7 @@
 """Yielding rule: a leader hands its role on at once, but backs off if the role comes back."""
 
 from raftnow.raft.wire.message import NOBODY
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.testbed import Testbed
 
 FIRST_PAUSE_MS = 6000

@@ -18,9 +18,9 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.demo.home_assistant import HostNetwork
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.rigs.network.memory_broker import MemoryBroker
 from tests.rigs.network.mqtt_trial import ENTITIES, FAULTS, MqttTrial
 from tests.rigs.network.shared_channel import SharedChannel
+from tests.rigs.portable.memory_broker import MemoryBroker
 from tests.rigs.virtual.mqtt import Mosquitto, MqttUser
 from tests.support.harness.waiting import REAL_WAIT_S, wait_until
 from tests.support.portable.gateway_testbed import dns_answer

@@ -10,8 +10,8 @@ from raftnow.raft.wire.message import OPEN_SESSION
 from raftnow.tools.demo.home_assistant import gateway_settings
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.rigs.network.memory_broker import MemoryBroker
 from tests.rigs.network.mqtt_trial import ENTITIES, FAULTS, MqttTrial
+from tests.rigs.portable.memory_broker import MemoryBroker
 
 GATEWAY = gateway_settings("10.0.0.5", 1883) | {"ntp_server": "", "entities": expand(ENTITIES)}
 MODES = ("counting", "reused ids", "gaps", "lost frames", "eviction", "lost session", "wrap")

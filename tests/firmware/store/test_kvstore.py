@@ -16,7 +16,7 @@ from raftnow.firmware.store.kvstore import (
 from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER, OVERFLOW
 from raftnow.raft.wire.framing import COMMAND_MAX
 from raftnow.raft.wire.message import BAD_COMMAND, COMMITTED
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.network import raises, store_with
 
 LOWEST = -0x80000000

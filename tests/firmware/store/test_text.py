@@ -2,7 +2,7 @@
 
 from raftnow.firmware.store.encoding import encode_value
 from raftnow.firmware.store.text import format_text, parse_text
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.network import raises
 
 

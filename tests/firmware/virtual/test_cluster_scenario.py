@@ -18,7 +18,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.image import partitions
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
-from tests.rigs.virtual import nor
+from tests.rigs.portable import nor
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import REAL_WAIT_S, WAIT_S
 from tests.support.stores import stores_read_by

@@ -17,8 +17,8 @@ from raftnow.raft.wire.message import EVERYONE
 from raftnow.tools.build import modules
 from raftnow.tools.sim.medium.air import airtime_us
 from tests.firmware.virtual.probing import answer
+from tests.rigs.portable import airlink
 from tests.rigs.simulated_time.clock import Thread
-from tests.rigs.virtual import airlink
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S
 

@@ -15,7 +15,8 @@ import pytest
 from raftnow.client.paths import ROOT
 from raftnow.tools.image.partitions import JOURNAL
 from tests.firmware.virtual.probing import HEAP_RATIO
-from tests.rigs.virtual import image, nor
+from tests.rigs.portable import nor
+from tests.rigs.virtual import image
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.harness.waiting import REAL_WAIT_S, wait_until
 

@@ -7,6 +7,5 @@ measured.py         a chip that runs a node: its clock, its radio, the time of e
 counter.py          counts its instructions and flash cache misses, with the hooks of counter.c
 uart.py             its console, at the speed of a real one
 usb_serial_jtag.py  the FIFO of its native USB
-on_chip.py          runs on that chip: fake hardware, the firmware and an app
-stub_hardware.py    the parts of a board that scripts on the image need, but do not measure
+on_board/           what runs on that chip: fake hardware, the firmware and an app
 """

@@ -32,7 +32,7 @@ from raftnow.tools.image.layout import BusyFunctions
 from tests.rigs.chip import functions
 from tests.rigs.chip.rom import ARITHMETIC, IGNORED, LIBRARY, PATHS, SPEED, TYPES
 
-STUB_HARDWARE = pathlib.Path(__file__).with_name("stub_hardware.py")
+STUB_HARDWARE = pathlib.Path(__file__).parent / "on_board" / "stub_hardware.py"
 
 # Addresses that the image does not use.
 _TASK = 0  # Without a FreeRTOS task, the current task's data is read from address 0.

@@ -23,7 +23,7 @@ from raftnow.tools.sim.timing.chips import ESP32, Chip
 from tests.rigs.chip.counter import Counter
 from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 
-_ON_CHIP = pathlib.Path(__file__).with_name("on_chip.py")
+_ON_CHIP = pathlib.Path(__file__).parent / "on_board" / "on_chip.py"
 _LIMIT_S = 900  # CPU time
 # The uptime of an old board: five years. Any uptime from 2**30 ms (12.4 days) on costs the same.
 OLD_MS = 5 * 365 * 24 * 3600 * 1000

@@ -1,1 +1,1 @@
-"""What several campaigns share: random numbers, workers, scenario files, apps and checks."""
+"""What several campaigns share: workers, scenario files, apps and checks."""

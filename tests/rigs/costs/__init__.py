@@ -5,7 +5,7 @@ workload.py        the simulated peers of the measured node, and what they make 
 busy_functions.py  writes tools/image/busy_functions.txt, before the table is measured
 staleness.py       notices that the table no longer fits the firmware
 
-store_times.py and store_on_chip.py time single operations on a full store, for `make ram`.
+store_times.py, with on_board/, times single operations on a full store, for `make ram`.
 """
 
 import pathlib

@@ -8,7 +8,7 @@ from raftnow.tools.sim.timing.chips import ESP32
 from tests.rigs.chip.counter import PLACES, Counter
 from tests.rigs.chip.interpreter import OfficialInterpreter, with_firmware
 
-_SCRIPT = pathlib.Path(__file__).with_name("store_on_chip.py")
+_SCRIPT = pathlib.Path(__file__).parent / "on_board" / "store_on_chip.py"
 
 
 class _TimedChip(OfficialInterpreter):

@@ -1,1 +1,1 @@
-"""What surrounds a cluster: a router, a broker, other clusters, and the host's sockets."""
+"""What surrounds a cluster: a router, other clusters, and the host's sockets."""

@@ -11,7 +11,7 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import Holder
 from raftnow.tools.sim.world import World
 from tests.rigs.common.lock_retention import Keeper
-from tests.rigs.network.memory_broker import MemoryBroker
+from tests.rigs.portable.memory_broker import MemoryBroker
 
 # Settings that allow any node to become the gateway, and to show all keys.
 GATEWAY_SETTINGS: dict = {"gateway": gateway_settings("10.0.0.5", 1883) | {"entities": {"*": {}}}}

@@ -28,8 +28,8 @@ from raftnow.tools.sim.hardware.memory_flash import (
     apply_interrupted,
     apply_operation,
 )
-from tests.rigs.common.rng import Rng
 from tests.rigs.common.workers import workers
+from tests.rigs.portable.rng import Rng
 
 # A recorded event is (kind, value), and these constants are the kinds. _OPERATION means that the
 # flash is written or erased, as in tools.sim.hardware.memory_flash.

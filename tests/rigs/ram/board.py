@@ -16,7 +16,7 @@ IDF_BYTES = 98_304
 _BLUETOOTH_BLOCK_BYTES = 24_576
 _BLUETOOTH_REST_BYTES = 16_600
 
-# Must match on_board.py.
+# Must match power_on.py.
 _FAKES_BYTES = 10_240
 # The garbage collector's tables need 3 bits for every 128 bits of heap.
 _TABLES = 131 / 128
@@ -73,8 +73,8 @@ class EmulatedBoard(MeasuredChip):
 
     scripts = (
         *MeasuredChip.scripts,
-        pathlib.Path(__file__).with_name("linked_hardware.py"),
-        pathlib.Path(__file__).with_name("on_board.py"),
+        pathlib.Path(__file__).parent / "on_board" / "linked_hardware.py",
+        pathlib.Path(__file__).parent / "on_board" / "power_on.py",
     )
 
     def __init__(

@@ -17,7 +17,7 @@ from tests.rigs.costs.workload import CHIP, Script, Workload
 from tests.rigs.ram.board import EmulatedBoard
 from tests.rigs.ram.life import STEP_US
 
-APP = pathlib.Path(__file__).with_name("repeating_app.py")
+APP = pathlib.Path(__file__).parent / "on_board" / "repeating_app.py"
 _LATE_PEER = 5
 
 

@@ -39,7 +39,7 @@ from tests.rigs.costs.workload import CHIP, Script, Workload, world_of_peers
 from tests.rigs.downloads import libraries
 from tests.rigs.ram.board import EmulatedBoard
 
-APP = pathlib.Path(__file__).with_name("app.py")
+APP = pathlib.Path(__file__).parent / "on_board" / "app.py"
 IDLE_APP = APP.with_name("idle_app.py")
 TASKS = 8  # the number of writing tasks on each node
 

@@ -26,9 +26,10 @@ from tests.rigs.ram.life import BusyLife, Case, DeepSleeper, IdleLife, Overload
 from tests.rigs.ram.usb_link import LinkCosts
 
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
-TABLE_APP = RESULTS.with_name("table_app.py")
-_WAITING_TASKS = RESULTS.with_name("waiting_tasks.py")
-_SOCKETS = RESULTS.with_name("sockets.py")
+_ON_BOARD = RESULTS.with_name("on_board")
+TABLE_APP = _ON_BOARD / "table_app.py"
+_WAITING_TASKS = _ON_BOARD / "waiting_tasks.py"
+_SOCKETS = _ON_BOARD / "sockets.py"
 _STATION = ROOT / "examples" / "weather" / "station.py"
 _ENTITIES = {
     "heating": {
@@ -90,7 +91,7 @@ CASES = {
     # load, the first would fragment it until the node finds no large enough block. The second would
     # not fit.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
-    "web": _ORDINARY(0, app_wifi=True, also_runs=RESULTS.with_name("web_app.py")),
+    "web": _ORDINARY(0, app_wifi=True, also_runs=_ON_BOARD / "web_app.py"),
     "table": _ORDINARY(0, also_runs=TABLE_APP, prints="150000 parts in 300 bins"),
 }
 # The ways in which the gateway's app asks for too much, and in which case. They are split over
@@ -100,7 +101,7 @@ _OVERLOADS = {
     "hoard_bluetooth": ("gateway_bluetooth", (("held", -1500), ("held", 25_000), ("leak", 3000))),
     "hoard": ("gateway", (("held", -1500), ("held", 60_000), ("leak", 3000))),
 }
-_SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
+_SLEEPER = Case(0, tasks=1, also_runs=_ON_BOARD / "sleeping_app.py")
 # Must stay free, because a real board needs more than the emulator. An interrupt handler may run
 # during the deepest step, and an ESP32's stack frames differ in size.
 _SPARE_STACK_BYTES = 1500

@@ -9,12 +9,9 @@ The boards, their air and the host's code share the clock of tests/rigs/simulate
     run_board.py    starts that process's MicroPython, with board_clock.py as its clock
     port.py         a board's serial port
     bootloader.py   a mock of the chip's bootloader
-    startup.py      a board's boot sequence, which runs before the MicroPython REPL
-    fakes/          replacements for the ESP32's built-in modules
-    image.py        creates and edits flash images, by running installer.py in MicroPython
-    nor.py          a NOR flash chip backed by an image file
-    ota.py          the choice between two firmware slots, in the bootloader and in ESP-IDF
-    air.py          the radio medium, which boards reach through airlink.py
+    on_board/       a board's boot sequence, and replacements for the ESP32's built-in modules
+    image.py        creates and edits flash images, by running on_board/installer.py
+    air.py          the radio medium, which boards reach through tests/rigs/portable/airlink.py
     mqtt.py         a real broker, and a client of it
     soak.py, home_assistant.py   long-running tests on virtual boards
 """

@@ -10,8 +10,8 @@ import socket
 from typing import Any
 
 from raftnow.tools.sim.medium.air import Air
+from tests.rigs.portable import airlink
 from tests.rigs.simulated_time.clock import NEVER, Clock
-from tests.rigs.virtual import airlink
 
 
 class VirtualAir:

@@ -131,7 +131,7 @@ class VirtualBoards:
             program_us: The time to program a flash page. Default: 0.
             erase_us: The time to erase a flash sector. Default: 0.
             wifi: A router in range, as {"ssid", "key", "channel"}.
-            dns_port: Confines the board's sockets (fakes/lwip.py) to the loopback interface.
+            dns_port: Confines the board's sockets (the fake lwip.py) to the loopback interface.
                 Its DNS and mDNS queries go to this UDP port there.
             ticks_offset_ms: time.ticks_ms() at boot. Default: 0. With 2**30 - 5000, it wraps after
                 5 s.

@@ -22,6 +22,8 @@ from raftnow.tools.image.partitions import PartitionEntry
 from tests.rigs.unix_port.interpreter import installed_micropython
 
 HERE = Path(__file__).resolve().parent
+_ON_BOARD = HERE / "on_board"
+_PORTABLE = HERE.with_name("portable")
 # Stands in for the module of tools.image.bluetooth.
 _BLUETOOTH = "_bluetooth_memory.py"
 _BLUETOOTH_SOURCE = b"import esp32\nrelease, is_released = esp32._bluetooth_memory()"
@@ -31,7 +33,7 @@ STOCK = (*partitions.RAFTNOW[:2], partitions.STOCK_APPLICATION)
 LAYOUTS = {"raft": partitions.RAFTNOW, "stock": STOCK}
 _SECTOR_BYTES = 4096
 ENVIRONMENT = {
-    "MICROPYPATH": f"{HERE}:.frozen",
+    "MICROPYPATH": f"{_ON_BOARD}:{_PORTABLE}:.frozen",
     "TZ": "UTC0",
     # An unusable home folder keeps the REPL from writing a history file.
     "HOME": os.devnull,
@@ -143,7 +145,7 @@ def _run_installer(
         "partitions": read_partitions(path),
     }
     process = subprocess.run(
-        installed_micropython("-X", "heapsize=4M", HERE / "installer.py", HERE / "fakes"),
+        installed_micropython("-X", "heapsize=4M", _ON_BOARD / "installer.py", _ON_BOARD / "fakes"),
         input=json.dumps(request),
         env=os.environ | ENVIRONMENT,
         capture_output=True,

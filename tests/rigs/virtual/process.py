@@ -18,13 +18,13 @@ from typing import NamedTuple
 from raftnow.client.config.node_settings import json_for_board
 from raftnow.tools.app import chips
 from raftnow.tools.image import partitions
+from tests.rigs.portable.nor import NorFlash
+from tests.rigs.portable.ota import Ota
 from tests.rigs.simulated_time.clock import NEVER, Clock
 from tests.rigs.unix_port.interpreter import library
 from tests.rigs.virtual import image
 from tests.rigs.virtual.air import VirtualAir
 from tests.rigs.virtual.board_clock import WAIT, WAKE
-from tests.rigs.virtual.nor import NorFlash
-from tests.rigs.virtual.ota import Ota
 from tests.rigs.virtual.port import SerialPort
 
 # Maps each kind of reset to what machine.reset_cause() returns after it.

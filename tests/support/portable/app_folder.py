@@ -10,7 +10,7 @@ from raftnow.firmware.apps.app_unpack import unpack
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 from tests.support.portable.bundles import number_of
 from tests.support.portable.folder import TemporaryFolder
 

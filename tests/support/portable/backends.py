@@ -6,7 +6,7 @@ import struct
 from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR, MemoryFlash
 from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 
 # All tests share one flash image: MicroPython's heap rarely has space for a second one.
 IMAGE = bytearray(8 * SECTOR)

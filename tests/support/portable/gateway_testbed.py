@@ -6,7 +6,7 @@ from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE, Appointer,
 from raftnow.firmware.node import metadata
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 from raftnow.tools.sim.medium.wifi_driver import WifiDriver
-from tests.rigs.network.memory_broker import MemoryBroker
+from tests.rigs.portable.memory_broker import MemoryBroker
 from tests.support.portable.testbed import Testbed
 
 ENTITIES = {"lamp": {"component": "switch", "like": False}, "*": {}}

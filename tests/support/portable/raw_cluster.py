@@ -17,7 +17,7 @@ from raftnow.raft import (
     RawNode,
     Settings,
 )
-from tests.rigs.common.rng import Rng
+from tests.rigs.portable.rng import Rng
 
 Delivery = namedtuple("Delivery", ("arrival_ms", "receiver", "frame"))
 

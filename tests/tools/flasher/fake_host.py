@@ -21,11 +21,11 @@ from raftnow.tools.flasher.hardware.serial import SerialBoard
 from raftnow.tools.flasher.hardware.usb import SerialUsb
 from raftnow.tools.flasher.reporter import ConsoleReporter
 from raftnow.tools.image import images, partitions
+from tests.rigs.portable.nor import NorFlash
+from tests.rigs.portable.ota import Ota
 from tests.rigs.simulated_time import clock
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.rigs.virtual.image import create_blank
-from tests.rigs.virtual.nor import NorFlash
-from tests.rigs.virtual.ota import Ota
 from tests.support.cli import run_cli
 from tests.tools.flasher import small_freeze
 from tests.tools.flasher.usb_boards import Printer, UsbBoard

@@ -1,6 +1,6 @@
 """The real bootloaders of the RISC-V chips boot the table with two slots, and roll back.
 
-Each boot is compared with that of tests.rigs.virtual.ota, on which virtual boards rely.
+Each boot is compared with that of tests.rigs.portable.ota, on which virtual boards rely.
 """
 
 import pytest
@@ -9,7 +9,7 @@ from raftnow.firmware.flash import otadata
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.firmware import firmware_image
 from tests.rigs.chip import bootloader
-from tests.rigs.virtual import ota
+from tests.rigs.portable import ota
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 

@@ -12,8 +12,8 @@ from raftnow.firmware.node import update_requests as requests
 from raftnow.firmware.node.update_requests import ON_TRIAL, ROLLED_BACK, SECTOR, SETTLED
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools import build
-from tests.rigs.virtual.nor import NorFlash
-from tests.rigs.virtual.ota import PENDING, Ota
+from tests.rigs.portable.nor import NorFlash
+from tests.rigs.portable.ota import PENDING, Ota
 
 if TYPE_CHECKING:
     from tests.rigs.fuzz.deployment.deployment import DeploymentNode

@@ -99,9 +99,9 @@ def soft_reboot() -> None:
 
 def install(settings: dict) -> object:
     """Initialize _chip and load the fakes. Return the fake `esp32` module."""
-    sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../../tools/board_sim/fakes"]
+    sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../../../tools/board_sim/fakes"]
     # For wifi_driver.py.
-    sys.path.append(_HERE + "/../../../tools/sim/medium")
+    sys.path.append(_HERE + "/../../../../tools/sim/medium")
     import _chip
     import nor
 

@@ -10,7 +10,7 @@ import struct
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from tests.rigs.virtual.nor import NorFlash
+    from tests.rigs.portable.nor import NorFlash
 
 NEW, PENDING, VALID, INVALID, ABORTED = range(5)
 _FAILED = INVALID, ABORTED

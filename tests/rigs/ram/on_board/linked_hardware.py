@@ -1,8 +1,8 @@
-"""The hardware of on_board.py: that of tests/rigs/chip, plus ESP-IDF's memory, sockets and I2C."""
+"""The hardware of power_on.py: that of tests/rigs/chip, plus ESP-IDF's memory, sockets and I2C."""
 
 import sys
 
-import on_chip  # tests/rigs/chip/on_chip.py
+import on_chip  # tests/rigs/chip/on_board/on_chip.py
 import uctypes
 from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 

@@ -1,4 +1,4 @@
-"""The part of inspection.py that runs on the board, after tools/sim/timing/probes.py.
+"""The part of the inspection that runs on the board, after tools/sim/timing/probes.py.
 
 It persists nothing, and touches only one unused sector of the journal partition.
 """
