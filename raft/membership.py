@@ -29,7 +29,7 @@ class MayNotVote(ValueError):
     """The node has the setting `vote = false`, or this leader does not know its setting yet."""
 
 
-def is_settled(raft: "RaftState") -> bool:
+def is_settled(raft: RaftState) -> bool:
     """Return True if both the newest configuration and an entry of this term are committed.
 
     Without the second condition, a node that is catching up could mistake an old configuration for
@@ -39,13 +39,13 @@ def is_settled(raft: "RaftState") -> bool:
     return index >= raft.configuration_index and raft.log.term_at(index) == raft.term
 
 
-def may_change(raft: "RaftState") -> bool:
+def may_change(raft: RaftState) -> bool:
     """Return True if the leader may start a membership change (thesis 4.1, Ongaro 2015)."""
     is_transferring = raft.leadership.transfer_to != NOBODY
     return not is_transferring and not raft.log.is_exhausted() and is_settled(raft)
 
 
-def change(raft: "RaftState", member: int, incarnation: int, role: int, chip_id: int) -> int:
+def change(raft: RaftState, member: int, incarnation: int, role: int, chip_id: int) -> int:
     """Append a configuration in which one member is changed or added. Leader only.
 
     Args:
@@ -111,14 +111,14 @@ def change(raft: "RaftState", member: int, incarnation: int, role: int, chip_id:
     return raft.append_as_leader(CONFIGURATION, new.encode())
 
 
-def may_vote(raft: "RaftState", peer: int) -> bool | None:
+def may_vote(raft: RaftState, peer: int) -> bool | None:
     """Return `may_vote` of identity `peer`, or None if this leader does not know it."""
     if peer == raft.identity:
         return raft.may_vote
     return raft.leadership.followers[peer].may_vote if peer in raft.leadership.followers else None
 
 
-def has_acked_recently(raft: "RaftState", peer: int) -> bool:
+def has_acked_recently(raft: RaftState, peer: int) -> bool:
     """Return True if identity `peer` has recently acked this leader in its current term."""
     follower = raft.leadership.followers.get(peer)
     if follower is None or not follower.acked_seq:
@@ -129,7 +129,7 @@ def has_acked_recently(raft: "RaftState", peer: int) -> bool:
     return raft.is_recently_active(peer)
 
 
-def change_role(raft: "RaftState", member: int, role: int) -> int:
+def change_role(raft: RaftState, member: int, role: int) -> int:
     """Change the role of the existing member with id `member`. Leader only.
 
     Returns:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 WAIT_FOR_HELPER = const("wake_if_waiting()")  # how `Platform.origin_of` names that task
 
 # The tasks of `watch_for_cancel`, each until other code cancels it.
-_watched: "list[Any]" = []
+_watched: list[Any] = []
 
 
 def _require(owner: object, names: str) -> None:
@@ -40,7 +40,7 @@ def _load_repaired(name: str) -> object:
         funcs: Any = sys.modules["asyncio.funcs"]
         wake = funcs._run
 
-        async def wake_if_waiting(waiter: "Any", task: "Any") -> None:
+        async def wake_if_waiting(waiter: Any, task: Any) -> None:
             timeout_ticks = waiter.ph_key if waiter.data is None else None
             try:
                 await task
@@ -55,29 +55,29 @@ def _load_repaired(name: str) -> object:
 
 if sys.implementation.name == "micropython":
     _require(asyncio, "__getattr__ core Task")
-    _core: "Any" = asyncio.core  # type: ignore[not in the stubs]
+    _core: Any = asyncio.core  # type: ignore[not in the stubs]
     _require(_core, "cur_task create_task run_until_complete _exc_context _io_queue _task_queue")
     _require(_core._io_queue, "map wait_io_event")
     _require(_core._task_queue, "peek push remove")
     _require(_core.Task(None), "coro data ph_key")
-    _sleeper: "Any" = asyncio.sleep_ms(0)  # All sleeps share this object.
+    _sleeper: Any = asyncio.sleep_ms(0)  # All sleeps share this object.
     _require(_sleeper, "state")
     _sleeper.state = None
     # Keep asyncio's original functions, because `replace_functions` overwrites them.
     create_task = _core.create_task
     run_until_complete = _core.run_until_complete
-    _load: "Any" = asyncio.__getattr__
+    _load: Any = asyncio.__getattr__
     asyncio.__getattr__ = _load_repaired
 
 
-def awaited_by(task: "Any") -> "asyncio.Task | None":
+def awaited_by(task: Any) -> asyncio.Task | None:
     """Return the task that `task` awaits directly, or None."""
     # Only CPython's tasks have `uncancel`.
     awaited = task._fut_waiter if hasattr(task, "uncancel") else task.data
     return awaited if isinstance(awaited, asyncio.Task) else None
 
 
-def awaits(task: "asyncio.Task | None", target: "asyncio.Task | None") -> bool:
+def awaits(task: asyncio.Task | None, target: asyncio.Task | None) -> bool:
     """Return True if `task` is `target` or awaits it. Cancelling `task` then cancels `target`."""
     while task is not None:
         if task is target:
@@ -86,7 +86,7 @@ def awaits(task: "asyncio.Task | None", target: "asyncio.Task | None") -> bool:
     return False
 
 
-def is_cancelling(task: "Any") -> bool:
+def is_cancelling(task: Any) -> bool:
     """Return True if `task` has been cancelled, or awaits a task that has.
 
     MicroPython knows that only until the task runs, and again if the cancellation has ended it.
@@ -103,7 +103,7 @@ def is_cancelling(task: "Any") -> bool:
     return False
 
 
-def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
+def cancel(task: Any, kind: type[asyncio.CancelledError]) -> None:
     """Cancel `task` without hiding a simultaneous cancellation by other code.
 
     CPython counts cancellations, but MicroPython keeps only the last one. So on MicroPython, this
@@ -119,7 +119,7 @@ def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
         task.data = kind
 
 
-def watch_for_cancel(task: "Any") -> int:
+def watch_for_cancel(task: Any) -> int:
     """Note from now on whether other code cancels `task`. Return a count for `stop_watching`.
 
     The exception does not show that: `helper.cancel(); await helper` raises a CancelledError too.
@@ -155,7 +155,7 @@ def _note_cancellations() -> None:
             _watched.remove(task)
 
 
-def stop_watching(task: "Any", count: int, have_cancelled: bool, has_our_error: bool) -> bool:
+def stop_watching(task: Any, count: int, have_cancelled: bool, has_our_error: bool) -> bool:
     """Return True if other code has cancelled `task` since `watch_for_cancel` returned `count`.
 
     Args:
@@ -173,7 +173,7 @@ def stop_watching(task: "Any", count: int, have_cancelled: bool, has_our_error: 
     return False
 
 
-def throw(task: "asyncio.Task", error: BaseException) -> None:
+def throw(task: asyncio.Task, error: BaseException) -> None:
     """Raise `error` inside `task` immediately, at its current `await`.
 
     If that ends the waiting coroutine, its exception or StopIteration propagates to the caller.
@@ -181,7 +181,7 @@ def throw(task: "asyncio.Task", error: BaseException) -> None:
     _innermost(task).coro.throw(error)
 
 
-def _innermost(task: "Any") -> "Any":
+def _innermost(task: Any) -> Any:
     """Return the last task in a chain of awaits. If `task` awaits B, and B awaits C, return C."""
     while isinstance(task.data, asyncio.Task):
         task = task.data
@@ -200,7 +200,7 @@ def next_due_ticks() -> int | None:
 
 
 def replace_functions(
-    create: "Callable[..., object] | None" = None, run: "Callable[..., object] | None" = None
+    create: Callable[..., object] | None = None, run: Callable[..., object] | None = None
 ) -> None:
     """Replace `create_task` and `run_until_complete`, also for asyncio's own calls.
 

@@ -65,7 +65,7 @@ class Watcher:
             if self._remember(key, value):
                 return key, value
 
-    def _candidates(self, store: "KeyValueStore", revision: int) -> "Iterator[str]":
+    def _candidates(self, store: KeyValueStore, revision: int) -> Iterator[str]:
         """Yield the watched keys that may have changed since `revision`."""
         if self._key is not None:
             yield self._key
@@ -91,7 +91,7 @@ class Watcher:
             yield key
             key = store.next_key(key, self._prefix)
 
-    def _remember(self, key: str, value: "Any") -> bool:
+    def _remember(self, key: str, value: Any) -> bool:
         """Record that `key` has `value`, and return True if that is a change."""
         yielded = self._yielded
         head = _KEY + key.encode() + _VALUE

@@ -36,12 +36,12 @@ DELAY_ADVICE = const("let it end when cancelled")
 class _Child:
     """A task inside `lock`, started by the task `parent`. `origin` names it for the user."""
 
-    task: "Any" = None
+    task: Any = None
     was_cancelled = False
     # On MicroPython, the task through which this one would receive a cancellation.
-    awaited: "Any" = None
+    awaited: Any = None
 
-    def __init__(self, lock: "LockState", parent: "Any", origin: str) -> None:
+    def __init__(self, lock: LockState, parent: Any, origin: str) -> None:
         self.lock = lock
         self.parent = parent
         self.origin = origin
@@ -56,7 +56,7 @@ class ChildTasks:
 
     problem: str | None = None
 
-    def __init__(self, backend: "Backend", platform: "Platform") -> None:
+    def __init__(self, backend: Backend, platform: Platform) -> None:
         self._backend = backend
         self._platform = platform
         self._children: list[_Child] = []
@@ -65,7 +65,7 @@ class ChildTasks:
     def __contains__(self, task: object) -> bool:
         return any([child.task is task for child in self._children])
 
-    def start(self, coroutine: "Any", start: "Callable[[Any], asyncio.Task]") -> "asyncio.Task":
+    def start(self, coroutine: Any, start: Callable[[Any], asyncio.Task]) -> asyncio.Task:
         """Return `start(coroutine)`. That task is a child if the current one is inside a lock."""
         # A pin or timer handler is no part of the task that it interrupts.
         parent = None if self._platform.is_in_handler() else asyncio.current_task()
@@ -84,7 +84,7 @@ class ChildTasks:
         self._children = children
         return child.task
 
-    def _innermost_lock(self, task: "asyncio.Task") -> "LockState | None":
+    def _innermost_lock(self, task: asyncio.Task) -> LockState | None:
         for lock in reversed(self._backend.locks):
             if lock.task is task:
                 return lock
@@ -93,7 +93,7 @@ class ChildTasks:
                 return child.lock
         return None
 
-    def _track_cancellation(self, child: _Child, coroutine: "Any") -> "Any":
+    def _track_cancellation(self, child: _Child, coroutine: Any) -> Any:
         """Run `coroutine`, and note when it is cancelled. MicroPython's tasks forget that."""
         error = None
         try:
@@ -129,7 +129,7 @@ class ChildTasks:
                 self._platform.force_restart(why)
             raise
 
-    def is_cleaning_up(self, task: "Any") -> bool:
+    def is_cleaning_up(self, task: Any) -> bool:
         """Return True if `task` has been cancelled, or awaits a task that has."""
         for lock in self._backend.locks:
             if lock.is_cancelled and awaits(task, lock.task):
@@ -142,13 +142,13 @@ class ChildTasks:
             awaited = awaited_by(awaited)
         return is_cancelling(task)
 
-    def note_cancellation(self, task: "asyncio.Task | None") -> None:
+    def note_cancellation(self, task: asyncio.Task | None) -> None:
         """Count `task` as cancelled, although its `cancel` method has not been called."""
         for child in self._children:
             if awaits(child.task, task):
                 child.was_cancelled = True
 
-    async def end(self, lock: "LockState", kind: type | None) -> BaseException | None:
+    async def end(self, lock: LockState, kind: type | None) -> BaseException | None:
         """Cancel the children of `lock`, and wait until all have ended.
 
         The lock is still held meanwhile, so the deadlines of `lock_guard` apply. `kind` is the
@@ -183,7 +183,7 @@ class ChildTasks:
         if waited_ms >= _STUCK_MS:
             self.problem = text % (child.origin, child.lock.name)
 
-    def _cancel_orphans(self, lock: "LockState") -> _Child | None:
+    def _cancel_orphans(self, lock: LockState) -> _Child | None:
         """Cancel the children of `lock` whose parent has ended. Return one that is left, if any."""
         self._children = [child for child in self._children if not child.task.done()]
         oldest = None

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files
 
 
-def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool]:
+def mount(files: Files, number: int, free_bytes: int) -> tuple[list[str], bool]:
     """Make the modules of app `number` importable.
 
     An app is stored in flash as one bundle, which is read through the file system `files`. A module

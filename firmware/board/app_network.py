@@ -10,9 +10,9 @@ if TYPE_CHECKING:
 # `__getattr__`.
 __all__ = tuple([name for name in dir(original) if name[0] != "_"])  # type: ignore[varies by chip]
 # firmware.board.board_runner sets this to a function that wraps the chip's class WLAN.
-guarded: "Any" = None
+guarded: Any = None
 
 
-def __getattr__(name: str) -> "Any":
+def __getattr__(name: str) -> Any:
     value = getattr(original, name)
     return guarded(value) if name == "WLAN" else value

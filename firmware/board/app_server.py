@@ -13,15 +13,15 @@ if TYPE_CHECKING:
 
 
 def start_server(
-    cb: "Callable[..., Awaitable[object]]", host: str, *arguments: "Any", **options: "Any"
-) -> "Any":
+    cb: Callable[..., Awaitable[object]], host: str, *arguments: Any, **options: Any
+) -> Any:
     """Start a server. If the handler `cb` raises, close its connection and keep serving.
 
     Any client could provoke such an error, so it must not end the app. This function is a
     generator, which MicroPython can await.
     """
 
-    async def handle(reader: "Any", writer: "Any") -> None:
+    async def handle(reader: Any, writer: Any) -> None:
         try:
             await cb(reader, writer)
         except MemoryError:

@@ -37,11 +37,11 @@ __all__ = (
 
 # `backend` is the running app's Backend. `loaded` caches the module `waiting_socket`.
 # firmware.board.board_runner resets both for each run of an app.
-backend: "Any" = None
-loaded: "Any" = None
+backend: Any = None
+loaded: Any = None
 
 
-def __getattr__(name: str) -> "Any":
+def __getattr__(name: str) -> Any:
     """Take `socket` and `getaddrinfo` from `waiting_socket`, and other names from the original."""
     global loaded
     if name not in ("socket", "getaddrinfo"):

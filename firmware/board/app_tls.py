@@ -23,7 +23,7 @@ __all__ = (
 )
 
 
-def __getattr__(name: str) -> "Any":
+def __getattr__(name: str) -> Any:
     if name != "SSLContext":
         return getattr(original, name)
     from raftnow.firmware.board.tls_context import SSLContext

@@ -47,7 +47,7 @@ def state() -> int:
     return BLUETOOTH_RELEASED if _chip.is_released() else BLUETOOTH_KEPT
 
 
-def release_unless_needed(files: "Files", numbers: "Integers") -> None:
+def release_unless_needed(files: Files, numbers: Integers) -> None:
     """Add the memory to ESP-IDF's heap, unless the app needs it."""
     if state() == BLUETOOTH_KEPT and not _is_needed(files, numbers):
         assert _chip is not None
@@ -55,7 +55,7 @@ def release_unless_needed(files: "Files", numbers: "Integers") -> None:
     supervisor.has_bluetooth_memory = state() == BLUETOOTH_RELEASED
 
 
-def _is_needed(files: "Files", numbers: "Integers") -> bool:
+def _is_needed(files: Files, numbers: Integers) -> bool:
     """Return True unless the app that a boot would run has the host's mark, or there is none."""
     number = numbers.get(nvs.APP)
     try:
@@ -73,7 +73,7 @@ def _is_needed(files: "Files", numbers: "Integers") -> bool:
         return True
 
 
-def restart_if_needed(node: "MainLoop", is_boot: bool, restart: "Callable[[str], object]") -> None:
+def restart_if_needed(node: MainLoop, is_boot: bool, restart: Callable[[str], object]) -> None:
     """Call `restart` if a boot would choose differently now. No app may be running.
 
     At a boot, only memory that a soft reset has left released is a reason. So a release that fails
@@ -94,7 +94,7 @@ def restart_if_needed(node: "MainLoop", is_boot: bool, restart: "Callable[[str],
             restart(why)
 
 
-def _hand_over(node: "MainLoop") -> None:
+def _hand_over(node: MainLoop) -> None:
     """Save what `take_over` restores. The real-time clock runs on, and so carries the time."""
     time_of_day = node.driver.replica.find(TimeOfDay)
     assert time_of_day is not None
@@ -105,7 +105,7 @@ def _hand_over(node: "MainLoop") -> None:
         file.write(head + time_of_day.setting + node.apps.rollback_error)
 
 
-def take_over(node: "MainLoop") -> bytes:
+def take_over(node: MainLoop) -> bytes:
     """If this boot is such a restart, restore what the node knew before it.
 
     Returns:

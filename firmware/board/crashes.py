@@ -40,7 +40,7 @@ class Crashes:
     If `numbers` is None, nothing is counted.
     """
 
-    def __init__(self, numbers: "Integers | None") -> None:
+    def __init__(self, numbers: Integers | None) -> None:
         self._numbers = numbers
         # True if the boot follows a reset, and False after a power cut or deep sleep.
         self._was_reset = False
@@ -145,8 +145,8 @@ class Crashes:
 
 
 def write(
-    files: "Files", head: str, write_details: "Callable[[Any], object] | None" = None
-) -> "Iterator[None]":
+    files: Files, head: str, write_details: Callable[[Any], object] | None = None
+) -> Iterator[None]:
     """Append an entry of bounded size to the log. If the flash is full, delete older entries.
 
     This is a generator, which yields between any two operations that may erase a sector.
@@ -177,8 +177,8 @@ def write(
 
 
 def _append(
-    files: "Files", head: str, write_details: "Callable[[Any], object] | None"
-) -> "Iterator[None]":
+    files: Files, head: str, write_details: Callable[[Any], object] | None
+) -> Iterator[None]:
     """Append one entry to LOG, cut to ENTRY_MAX bytes. Yield between the slow operations."""
     file = files.open(LOG, "ab")
     try:
@@ -210,7 +210,7 @@ def restart_entry(why: str) -> str | None:
     return None if why.startswith(REQUESTED) else "restarts: " + why
 
 
-def _ignore_os_error(operation: "Callable[..., object]", *paths: str) -> None:
+def _ignore_os_error(operation: Callable[..., object], *paths: str) -> None:
     try:
         operation(*paths)
     except OSError:
@@ -220,7 +220,7 @@ def _ignore_os_error(operation: "Callable[..., object]", *paths: str) -> None:
 class _Bounded(io.IOBase):
     """A stream that writes at most `free_bytes` bytes to `file`, and discards the rest."""
 
-    def __init__(self, file: "Any", free_bytes: int) -> None:
+    def __init__(self, file: Any, free_bytes: int) -> None:
         self._file = file
         self._free_bytes = free_bytes
 

@@ -48,7 +48,7 @@ class Watchdog:
     """
 
     def __init__(
-        self, feed: "Callable[[], object]", forget_crashes: "Callable[[], object]", now_ms: int
+        self, feed: Callable[[], object], forget_crashes: Callable[[], object], now_ms: int
     ) -> None:
         self.feed = feed
         self._forget_crashes = forget_crashes
@@ -80,7 +80,7 @@ class RadioCheck:
     restarts only ESP-NOW and not the board, which would lose its running app and its time of day.
     """
 
-    def __init__(self, radio: "CheckedRadio") -> None:
+    def __init__(self, radio: CheckedRadio) -> None:
         self._radio = radio
         self._received = 0
         self._received_ms = 0
@@ -130,7 +130,7 @@ class IdleGc:
     lent_bytes = 0
 
     def __init__(
-        self, collect: "Callable[[], object]", measure: "Callable[[], int]", anchor: object = None
+        self, collect: Callable[[], object], measure: Callable[[], int], anchor: object = None
     ) -> None:
         self._anchor = anchor
         self._collect = collect
@@ -152,7 +152,7 @@ class IdleGc:
         self._collect_at = 0
         self._measure_at = 0
 
-    def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
+    def collect_if_quiet(self, frames: int, is_quiet: Callable[[], bool]) -> bool:
         """Collect garbage if that is due and the node is quiet. Return True if it was collected.
 
         `frames` counts the frames sent and received since boot. A collection is due when it reaches

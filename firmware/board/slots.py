@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _OTA_1 = const(0x11)  # the subtype of the second slot
 
 
-def _partition(which: int) -> "Any":
+def _partition(which: int) -> Any:
     return Partition(which)  # type: ignore[unknown to the stubs]
 
 

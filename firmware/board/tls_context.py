@@ -13,18 +13,18 @@ if TYPE_CHECKING:
 class SSLContext:
     """A proxy for the chip's class. It is no subclass, as that would ignore `verify_mode`."""
 
-    original: "Any" = None  # The module firmware.board.app_tls sets this to the chip's class.
+    original: Any = None  # The module firmware.board.app_tls sets this to the chip's class.
 
     def __init__(self, protocol: int) -> None:
         object.__setattr__(self, "_context", self.original(protocol))
 
-    def __getattr__(self, name: str) -> "Any":
+    def __getattr__(self, name: str) -> Any:
         return getattr(self._context, name)
 
     def __setattr__(self, name: str, value: object) -> None:
         setattr(self._context, name, value)
 
-    def wrap_socket(self, sock: "Any", **options: object) -> "Any":
+    def wrap_socket(self, sock: Any, **options: object) -> Any:
         """Wrap `sock` in TLS. If it is a `waiting_socket`, wrap the chip's socket instead."""
         if hasattr(sock, "hand_over"):
             sock = sock.hand_over()

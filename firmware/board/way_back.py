@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.board.crashes import Crashes
 
 
-def go_back(why: str, crashes: "Crashes", log: "Callable[[str], object]") -> None:
+def go_back(why: str, crashes: Crashes, log: Callable[[str], object]) -> None:
     """Restart with the firmware that ran before the last update. Return if there is no way back.
 
     Call this only at boot, when nothing else is left but to stop, for the reason `why`.

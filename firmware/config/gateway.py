@@ -53,10 +53,10 @@ class GatewaySettings:
     password: str
     ntp_server: str
     names: dict[str, str]
-    entities: "dict[str, EntityEntry]"
+    entities: dict[str, EntityEntry]
 
 
-def parse_gateway(values: "dict[str, Any]", cluster_name: str) -> GatewaySettings:
+def parse_gateway(values: dict[str, Any], cluster_name: str) -> GatewaySettings:
     """Validate the `gateway` table.
 
     Raises:

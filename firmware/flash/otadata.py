@@ -24,12 +24,12 @@ _ABORTED = const(4)
 _ERASE_BLOCK = const(6)  # an operation of a partition's `ioctl`
 
 
-def is_rolled_back(otadata: "Slot") -> bool:
+def is_rolled_back(otadata: Slot) -> bool:
     """Return True if the last update has failed its trial, or if the board has gone back."""
     return _read(otadata, 0)[2] == _ABORTED or _read(otadata, 1)[2] == _ABORTED
 
 
-def way_back(otadata: "Slot") -> int | None:
+def way_back(otadata: Slot) -> int | None:
     """Return the sector of the record that is the way back, or None if there is none."""
     numbers = []
     for sector in 0, 1:
@@ -40,14 +40,14 @@ def way_back(otadata: "Slot") -> int | None:
     return numbers.index(min(numbers))
 
 
-def end_way_back(otadata: "Slot") -> None:
+def end_way_back(otadata: Slot) -> None:
     """Make sure that the board does not return to the idle slot."""
     sector = way_back(otadata)
     if sector is not None:
         otadata.ioctl(_ERASE_BLOCK, sector)
 
 
-def take_way_back(otadata: "Slot", sector: int) -> None:
+def take_way_back(otadata: Slot, sector: int) -> None:
     """Let the next reset start the slot of the record in `sector`, with no trial.
 
     The other record is aborted, as after a failed trial, so there is no way back from there. The
@@ -58,7 +58,7 @@ def take_way_back(otadata: "Slot", sector: int) -> None:
     otadata.writeblocks(1 - sector, pack(_RECORD, number, label, _ABORTED, crc), 0)
 
 
-def _read(otadata: "Slot", sector: int) -> tuple[int, bytes, int, int]:
+def _read(otadata: Slot, sector: int) -> tuple[int, bytes, int, int]:
     record = bytearray(_RECORD_BYTES)
     otadata.readblocks(sector, record, 0)
     return unpack(_RECORD, record)

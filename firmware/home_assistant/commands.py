@@ -83,11 +83,11 @@ class Commands:
 
     def __init__(
         self,
-        writer: "GatewayWriter",
-        client: "MqttClient",
+        writer: GatewayWriter,
+        client: MqttClient,
         base: str,
-        entities: "dict[str, EntityEntry]",
-        entity_of: "EntityOf",
+        entities: dict[str, EntityEntry],
+        entity_of: EntityOf,
     ) -> None:
         self.queue: list[list[Any]] = []
         self.is_awaited = False

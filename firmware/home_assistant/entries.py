@@ -7,7 +7,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.config.gateway import EntityEntry
 
 
-def entry_of(key: str, entities: "dict[str, EntityEntry]") -> "EntityEntry":
+def entry_of(key: str, entities: dict[str, EntityEntry]) -> EntityEntry:
     """Return the settings of `key`: its own entry, or the longest match such as "shed/*".
 
     A key without either is excluded.

@@ -86,10 +86,10 @@ class Appointer:
 
     def __init__(
         self,
-        replica: "Replica",
-        channels: "Channels",
-        reports: "WifiReports",
-        nodes: "Sequence[int]",
+        replica: Replica,
+        channels: Channels,
+        reports: WifiReports,
+        nodes: Sequence[int],
     ) -> None:
         self.replica = replica
         self._channels = channels
@@ -130,7 +130,7 @@ class Appointer:
         """Return the id of the node that the latest appointment names, or NOBODY."""
         return self.appointment() % NUMBER
 
-    def _appoint(self, raft: "RaftView", now_ms: int) -> None:
+    def _appoint(self, raft: RaftView, now_ms: int) -> None:
         """As leader, replace the gateway unless it is healthy, or is the only candidate."""
         appointee = self.appointed_id()
         if appointee != self.appointee:  # The appointment or the leader is new.
@@ -248,7 +248,7 @@ def kind_of(report: int) -> int:
     return report % NUMBER
 
 
-def read_status(data: bytes) -> "GatewayStatus | None":
+def read_status(data: bytes) -> GatewayStatus | None:
     """Decode the result of `Appointer.status`.
 
     Returns:

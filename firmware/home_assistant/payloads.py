@@ -29,9 +29,9 @@ HOUR_AND_MINUTE = const("{{(value|string)[:5]}}")
 
 
 def parse_payload(
-    replica: "Replica",
-    entities: "dict[str, EntityEntry]",
-    entity_of: "EntityOf",
+    replica: Replica,
+    entities: dict[str, EntityEntry],
+    entity_of: EntityOf,
     name: str,
     text: str | None,
 ) -> tuple[bytes, bool]:
@@ -86,13 +86,13 @@ def parse_payload(
     return command, is_slider
 
 
-def _example(replica: "Replica", entities: "dict[str, EntityEntry]", key: str) -> "Value | None":
+def _example(replica: Replica, entities: dict[str, EntityEntry], key: str) -> Value | None:
     """Return a value of the type that `key` must keep: its own, or its entry's "like"."""
     value = replica.state_machine.get(key)
     return entry_of(key, entities).get("like") if value is None else value
 
 
-def _users_of(key: str, entities: "dict[str, EntityEntry]") -> "list[tuple[str, str, Any]]":
+def _users_of(key: str, entities: dict[str, EntityEntry]) -> list[tuple[str, str, Any]]:
     """Return (its name, the option that names `key`, its options) of each entity that sets `key`.
 
     Those are entities of several keys, such as a climate. The key's own entity is not among them.
@@ -109,12 +109,12 @@ def _users_of(key: str, entities: "dict[str, EntityEntry]") -> "list[tuple[str, 
     return users
 
 
-def options_of(entry: "EntityEntry") -> "dict[str, Any]":
+def options_of(entry: EntityEntry) -> dict[str, Any]:
     """Return the options for Home Assistant in `entry`, under their abbreviated names."""
     return json.loads("{" + entry.get("options", ",}")[1:])
 
 
-def _broken_limit(kind: str, options: "dict[str, Any]", text: str) -> str:
+def _broken_limit(kind: str, options: dict[str, Any], text: str) -> str:
     """Return why an entity with these `options` does not allow the payload `text`, or "".
 
     `kind` is the component of the key's own entity, or else the option that names the key.

@@ -42,14 +42,14 @@ class GatewayWriter:
         result: The result code of the last write, or None while it is in flight.
     """
 
-    def __init__(self, replica: "Replica") -> None:
+    def __init__(self, replica: Replica) -> None:
         self.replica = replica
         self.appointment = 0
         self.result: int | None = codes.COMMITTED
         self._is_confirmed = False  # It stays True even if the session is evicted.
         self._sending = None  # the generator `_send`, while it runs
 
-    def confirm(self, nodes: "Sequence[int]", is_active: bool) -> None:
+    def confirm(self, nodes: Sequence[int], is_active: bool) -> None:
         """Take this node's turn in the confirmation, which the active gateway begins.
 
         Call this repeatedly. `nodes` may be the gateway, or all nodes if it is empty.
@@ -120,7 +120,7 @@ class GatewayWriter:
             self._sending = None
             self.result = result
 
-    def _send(self, command: bytes, packet_id: int, fence: bytes) -> "Iterator[int]":
+    def _send(self, command: bytes, packet_id: int, fence: bytes) -> Iterator[int]:
         """Open the session if necessary, and repeat the command. Yield 0, and then its result."""
         replica = self.replica
         sessions = replica.raft.sessions

@@ -38,7 +38,7 @@ WEAR = (
 )
 
 
-def encode_wear(storage: "JournalStorage", uptime_s: int) -> bytes:
+def encode_wear(storage: JournalStorage, uptime_s: int) -> bytes:
     """Encode the counters of `storage`: one u32 for each name in WEAR."""
     numbers = (
         storage.years(uptime_s) or 0,

@@ -36,7 +36,7 @@ class Updater:
     due_ms = 0
     wakes_on = 0
 
-    def __init__(self, replica: "Replica", slots: "Slots") -> None:
+    def __init__(self, replica: Replica, slots: Slots) -> None:
         self._replica = replica
         self._slots = slots
         self._on_poll = replica.status_encoders[admin.FIRMWARE]
@@ -135,7 +135,7 @@ class Updater:
             raise ValueError(requests.TRYING)
 
 
-def _write(running: "Slot", idle: "Slot", operation: int, number: int, data: bytes) -> None:
+def _write(running: Slot, idle: Slot, operation: int, number: int, data: bytes) -> None:
     if operation == requests.WRITE:
         idle.writeblocks(number // SECTOR, data, number % SECTOR)
     elif operation == requests.ERASE:
@@ -148,13 +148,13 @@ def _write(running: "Slot", idle: "Slot", operation: int, number: int, data: byt
             idle.writeblocks(number, piece, offset)
 
 
-def _check(slot: "Slot", sector: int, expected: bytes) -> None:
+def _check(slot: Slot, sector: int, expected: bytes) -> None:
     """Raise ValueError unless `slot` has the host's image, whose last sector has its SHA-256."""
     if _hash(slot, sector) != expected:
         raise ValueError(requests.OTHER_IMAGE)
 
 
-def _hash(slot: "Slot", sector: int) -> bytes:
+def _hash(slot: Slot, sector: int) -> bytes:
     digest = sha256()
     piece = bytearray(_PIECE_BYTES)
     for offset in range(0, SECTOR, _PIECE_BYTES):

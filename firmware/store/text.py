@@ -23,7 +23,7 @@ _TRUE = ("true", "on", "press")  # Home Assistant's buttons send PRESS.
 _FALSE = ("false", "off")
 
 
-def parse_text(text: str, current: "Value | None" = None) -> "Value":
+def parse_text(text: str, current: Value | None = None) -> Value:
     """Convert `text` to a value of the same type as `current`, the key's current value.
 
     For a new key, `current` is None, and the type is inferred from the text. An existing key keeps
@@ -68,14 +68,14 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
     raise ValueError(template % (wanted, format_text(current)))
 
 
-def format_text(value: "Value") -> str:
+def format_text(value: Value) -> str:
     """Convert `value` to text. The inverse of `parse_text`, for a key of the same type."""
     if isinstance(value, bytes):
         return HEX + hexlify(value).decode()
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _literal(word: str) -> "int | float | bytes | None":
+def _literal(word: str) -> int | float | bytes | None:
     """Return the number, boolean or bytes that the lower-case `word` looks like, if any."""
     if word in _TRUE or word in _FALSE:
         return word in _TRUE

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from raftnow.raft.wire.message import Message
 
 
-def schedule_vote(raft: "RaftState", request: "Message", flags: int) -> None:
+def schedule_vote(raft: RaftState, request: Message, flags: int) -> None:
     """Schedule the reply to a RequestVote in this voter's time slot.
 
     Simultaneous votes would collide. The candidate and the previous leader get no slot. The vote is
@@ -39,7 +39,7 @@ def schedule_vote(raft: "RaftState", request: "Message", flags: int) -> None:
     ack_state.wait_ms = position * raft.settings.slot_ms
 
 
-def send_vote(raft: "RaftState") -> None:
+def send_vote(raft: RaftState) -> None:
     """Queue the scheduled reply, whose time slot has begun."""
     assert raft.ack_state.vote is not None
     candidate, incarnation, flags = raft.ack_state.vote

@@ -20,7 +20,7 @@ _DECAY_MS = const(10_000)
 class Election:
     """The election timer, our promises not to vote, and the votes for our own campaign."""
 
-    def __init__(self, settings: "Settings", random_below: "Callable[[int], int]") -> None:
+    def __init__(self, settings: Settings, random_below: Callable[[int], int]) -> None:
         self._settings = settings
         self._random_below = random_below
 

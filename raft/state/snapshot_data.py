@@ -53,8 +53,8 @@ class Snapshot:
         self,
         index: int,
         term: int,
-        parts: "Sequence[Buffer]" = (),
-        configuration: "Configuration | None" = None,
+        parts: Sequence[Buffer] = (),
+        configuration: Configuration | None = None,
     ) -> None:
         self.index = index
         self.term = term
@@ -83,20 +83,20 @@ class Snapshot:
 class _Parts:
     """The `size` bytes of `source` from offset `begin` on. Each iteration reads them anew."""
 
-    def __init__(self, source: "Readable", begin: int, size: int) -> None:
+    def __init__(self, source: Readable, begin: int, size: int) -> None:
         self._source = source
         self._begin = begin
         self.size = size
 
-    def read(self, offset: int, size: int) -> "Buffer":
+    def read(self, offset: int, size: int) -> Buffer:
         return self._source.read(self._begin + offset, min(size, self.size - offset))
 
-    def __iter__(self) -> "Iterator[Buffer]":
+    def __iter__(self) -> Iterator[Buffer]:
         for offset in range(0, self.size, _PART_BYTES):
             yield self.read(offset, _PART_BYTES)
 
 
-def pack(taken: Snapshot, sessions: "Sessions") -> Snapshot:
+def pack(taken: Snapshot, sessions: Sessions) -> Snapshot:
     """Return `taken` with its data, which is valid until `sessions` applies another entry."""
     assert taken.configuration is not None
     members = taken.configuration.encode()
@@ -106,7 +106,7 @@ def pack(taken: Snapshot, sessions: "Sessions") -> Snapshot:
     return Snapshot(taken.index, taken.term, [head] + table + [state])
 
 
-def unpack(sessions: "Sessions", index: int, term: int, data: "Readable") -> Snapshot:
+def unpack(sessions: Sessions, index: int, term: int, data: Readable) -> Snapshot:
     """Restore the state machine and the sessions, and return the snapshot without its `data`.
 
     Raises:
@@ -125,7 +125,7 @@ def unpack(sessions: "Sessions", index: int, term: int, data: "Readable") -> Sna
     return Snapshot(index, term, (), configuration)
 
 
-def snapshot_digest(parts: "Iterable[Buffer]") -> int:
+def snapshot_digest(parts: Iterable[Buffer]) -> int:
     """Return the 30-bit checksum that guards against restoring corrupt snapshot data."""
     crc = 0
     for part in parts:
@@ -170,7 +170,7 @@ class Outgoing:
         waiting: The number of chunks of the burst that have yet to be sent.
     """
 
-    def __init__(self, spool: "Spool") -> None:
+    def __init__(self, spool: Spool) -> None:
         self._spool = spool
         self.index = 0
         self.waiting = 0
@@ -253,7 +253,7 @@ class Outgoing:
         self.waiting = min(burst, chunks_left)
         return False
 
-    def fill(self, message: "Message") -> None:
+    def fill(self, message: Message) -> None:
         """Set the fields of an InstallSnapshot to chunk number `waiting` of the burst."""
         message.last_index = self.index
         message.last_term = self._term
@@ -271,7 +271,7 @@ class Incoming:
         leader_term: The term in which the transfer started.
     """
 
-    def __init__(self, spool: "Spool") -> None:
+    def __init__(self, spool: Spool) -> None:
         self._spool = spool
         self.index = 0
         self.leader_term = 0
@@ -289,7 +289,7 @@ class Incoming:
             self._descriptor = None
             self._stored = bytearray()
 
-    def add_chunk(self, message: "Message") -> int:
+    def add_chunk(self, message: Message) -> int:
         """Store a chunk, and start over if it belongs to a different snapshot.
 
         Returns:

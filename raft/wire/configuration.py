@@ -63,7 +63,7 @@ class Configuration:
         majority: The number of voters that form a quorum.
     """
 
-    def __init__(self, members: "Iterable[Member]" = ()) -> None:
+    def __init__(self, members: Iterable[Member] = ()) -> None:
         self.members = tuple(sorted(members))
         self.identities = tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members])
         self.voters = self._with_role(VOTER)

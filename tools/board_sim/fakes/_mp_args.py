@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     _T = TypeVar("_T")
 
 # MP_OBJ_NULL: the default of an argument for which None is a value like any other.
-OMITTED: "Any" = object()
+OMITTED: Any = object()
 
 _INT_MAX = (1 << 31) - 1
 
@@ -45,7 +45,7 @@ def get_str(value: object) -> str:
     return value
 
 
-def get_array(value: "Sequence[_T]") -> "Sequence[_T]":
+def get_array(value: Sequence[_T]) -> Sequence[_T]:
     if not isinstance(value, (tuple, list)):
         raise TypeError("object '%s' isn't a tuple or list" % type(value).__name__)
     return value
@@ -62,10 +62,10 @@ def get_writable_buffer(value: bytearray) -> memoryview:
     return memoryview(value)
 
 
-def no_keywords(function: "Callable[_Arguments, _T]") -> "Callable[_Arguments, _T]":
+def no_keywords(function: Callable[_Arguments, _T]) -> Callable[_Arguments, _T]:
     """Make all arguments positional-only. MicroPython's compiler lacks the `/` for that."""
 
-    def call(*args: "_Arguments.args", **keywords: "_Arguments.kwargs") -> "_T":
+    def call(*args: _Arguments.args, **keywords: _Arguments.kwargs) -> _T:
         if keywords:
             raise TypeError("function doesn't take keyword arguments")
         return function(*args, **keywords)

@@ -50,7 +50,7 @@ _SWITCH = 2
 _RX_DROPPED = 4  # the index of rx_dropped_packets in `espnow.stats()`
 
 
-def _unused(*arguments: object) -> "NoReturn":
+def _unused(*arguments: object) -> NoReturn:
     """Stand in for a method that a measured node never calls."""
     raise NotImplementedError
 
@@ -64,7 +64,7 @@ class _NoSpool:
     def read(self, offset: int, size: int) -> bytes:
         raise OSError("a measured node needs a snapshot")
 
-    def write(self, offset: int, data: "Buffer") -> None:
+    def write(self, offset: int, data: Buffer) -> None:
         raise OSError("a measured node needs a snapshot")
 
 
@@ -137,7 +137,7 @@ class _Loopback:
         self.frame[: len(frame)] = frame
         return len(frame)
 
-    def send(self, frame: "memoryview | bytearray") -> bool:
+    def send(self, frame: memoryview | bytearray) -> bool:
         self.peer.waiting.append(bytes(frame))
         return True
 
@@ -155,7 +155,7 @@ class _Stopwatch:
         samples: {(kind, frame type, is_leader, size): its latest times in us}.
     """
 
-    def __init__(self, raft: "Raft") -> None:
+    def __init__(self, raft: Raft) -> None:
         self.samples = {}
         self._raft = raft
         # Each piece of unfinished work is [its key in `samples`, its time so far in us]. The
@@ -163,7 +163,7 @@ class _Stopwatch:
         self._stack = [[None, 0]]
         self._since_us = time.ticks_us()
 
-    def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
+    def mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
         """Charge the time since the last mark to the innermost piece of work, and update the stack.
 
         Pieces of work nest, like function calls. `move` says whether one begins (_ENTER), ends
@@ -196,7 +196,7 @@ class _Hardware:
     open_slots = None
     is_on_trial = False
 
-    def __init__(self, radio: _Loopback, clock_ms: "Callable[[], int]") -> None:
+    def __init__(self, radio: _Loopback, clock_ms: Callable[[], int]) -> None:
         self.radio = radio
         self.clock_ms = clock_ms
         self.open_storage = _NullStorage
@@ -207,11 +207,11 @@ class _Hardware:
         return None
 
 
-def _new_driver(node_id: int, radio: _Loopback, clock_ms: "Callable[[], int]") -> "Driver":
+def _new_driver(node_id: int, radio: _Loopback, clock_ms: Callable[[], int]) -> Driver:
     return assemble(Config(dict(_CONFIG, id=node_id)), _Hardware(radio, clock_ms))
 
 
-def work_us(attach: "Callable[[Driver, Mark], object]") -> "dict[Work, int]":
+def work_us(attach: Callable[[Driver, Mark], object]) -> dict[Work, int]:
     """Measure how long each kind of work takes on a leader and a follower.
 
     The two nodes take turns on this board, and the leader proposes writes. Timing a single function
@@ -258,7 +258,7 @@ def mhz() -> int:
     return machine.freq() // 1_000_000
 
 
-def image_header() -> "list[int]":
+def image_header() -> list[int]:
     """Return the header of the running application. The host reads the flash speed from it."""
     header = bytearray(16)
     application = esp32.Partition(esp32.Partition.RUNNING)  # type: ignore[unknown to the stubs]
@@ -266,17 +266,17 @@ def image_header() -> "list[int]":
     return list(header)
 
 
-def _time_us(run: "Callable[..., object]", *arguments: object) -> int:
+def _time_us(run: Callable[..., object], *arguments: object) -> int:
     began_us = time.ticks_us()
     run(*arguments)
     return time.ticks_diff(time.ticks_us(), began_us)
 
 
-def _median(times_us: "list[int]") -> int:
+def _median(times_us: list[int]) -> int:
     return sorted(times_us)[len(times_us) // 2]
 
 
-def flash_us(size: int) -> "tuple[int, int]":
+def flash_us(size: int) -> tuple[int, int]:
     """Return the times in us to erase a sector and to write `size` bytes, as the journal does.
 
     A power failure during the test does no harm: the journal erases the test sector later.
@@ -331,7 +331,7 @@ def _wait_for_queue(limit: int) -> None:
             raise OSError("the radio sends nothing")
 
 
-def receive() -> "tuple[int, int, int]":
+def receive() -> tuple[int, int, int]:
     """Read the frames that another board's `send` has left in the receive buffer.
 
     Returns:

@@ -32,7 +32,7 @@ def key_of(node_id: int) -> str:
     return PREFIX + str(node_id)
 
 
-async def main(cluster: "Any") -> None:
+async def main(cluster: Any) -> None:
     key = key_of(cluster.node.id)
     async for _, text in cluster.watch(key):
         words = (text or BUSY).split()
@@ -43,12 +43,12 @@ async def main(cluster: "Any") -> None:
             await _answer(cluster, await task(cluster, int(words[1])))
 
 
-async def _answer(cluster: "Any", results: list[int]) -> None:
+async def _answer(cluster: Any, results: list[int]) -> None:
     text = " ".join([DONE] + [str(number) for number in results])
     await _insist(cluster.set, key_of(cluster.node.id), text)
 
 
-async def _insist(call: "Callable[..., Awaitable[object]]", *arguments: object) -> object:
+async def _insist(call: Callable[..., Awaitable[object]], *arguments: object) -> object:
     while True:
         try:
             return await call(*arguments)
@@ -56,7 +56,7 @@ async def _insist(call: "Callable[..., Awaitable[object]]", *arguments: object) 
             await asyncio.sleep(0.1)
 
 
-async def _try_write(cluster: "Any") -> bool:
+async def _try_write(cluster: Any) -> bool:
     try:
         await cluster.set(SCRATCH, _LARGE + random.getrandbits(16))
     except _OUTAGES:
@@ -64,7 +64,7 @@ async def _try_write(cluster: "Any") -> bool:
     return True
 
 
-async def _latency(cluster: "Any", count: int) -> list[int]:
+async def _latency(cluster: Any, count: int) -> list[int]:
     """Write `count` times, with pauses. Return the ms that each committed write has taken."""
     times_ms = []
     for _ in range(count):
@@ -75,7 +75,7 @@ async def _latency(cluster: "Any", count: int) -> list[int]:
     return times_ms
 
 
-async def _throughput(cluster: "Any", seconds: int) -> list[int]:
+async def _throughput(cluster: Any, seconds: int) -> list[int]:
     """Write without a pause. Return the number of commits for each of the WRITERS."""
     end = time.ticks_add(time.ticks_ms(), 1000 * seconds)
 
@@ -91,7 +91,7 @@ async def _throughput(cluster: "Any", seconds: int) -> list[int]:
     return await asyncio.gather(*[write() for _ in range(WRITERS)])
 
 
-async def _hang(cluster: "Any", time_ms: int) -> list[int]:
+async def _hang(cluster: Any, time_ms: int) -> list[int]:
     """Block inside the lock, and ignore every interrupt. Only force can end that."""
     try:
         async with cluster.lock(PREFIX):
@@ -113,7 +113,7 @@ def _block_until(end: int) -> None:
         time.sleep_us(10_000)  # Unlike a longer sleep, this does not let the node run.
 
 
-async def _follow(cluster: "Any", holder: int) -> list[int]:
+async def _follow(cluster: Any, holder: int) -> list[int]:
     """Enter the lock after the node `holder`, and announce that from inside."""
     end = time.ticks_add(time.ticks_ms(), HANG_MS)
     while await cluster.get(key_of(holder), stale=True) != HOLDING:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
         def below(self, __n: int) -> int: ...
         def pick(self, __some: Sequence[int]) -> int: ...
-        def bytes(self, __n: int) -> "builtins.bytes": ...
+        def bytes(self, __n: int) -> builtins.bytes: ...
 
 
 SECTOR = 4096
@@ -70,7 +70,7 @@ class MemoryFlash:
     """
 
     def __init__(
-        self, sectors: int = 8, rng: "Rng | None" = None, image: "bytearray | None" = None
+        self, sectors: int = 8, rng: Rng | None = None, image: bytearray | None = None
     ) -> None:
         self.image = bytearray(ERASED * sectors) if image is None else image
         self.sectors = len(self.image) // SECTOR
@@ -102,7 +102,7 @@ class MemoryFlash:
                 assert self._rng is not None, "weak bits need an rng"
                 buffer[at - begin] &= ~(bits & self._rng.below(256))
 
-    def writeblocks(self, sector: int, data: "Buffer", offset: int) -> None:
+    def writeblocks(self, sector: int, data: Buffer, offset: int) -> None:
         address = self._address_of(sector, offset, len(data))
         self._perform((address, bytes(data)))
 
@@ -127,7 +127,7 @@ class MemoryFlash:
             raise OSError(-260, "ESP_ERR_INVALID_SIZE")
         return begin
 
-    def _perform(self, operation: "Operation") -> None:
+    def _perform(self, operation: Operation) -> None:
         """Count, log and apply a write or an erase. Raises FlashPowerCut if a cut is due."""
         if self.is_off:
             raise FlashPowerCut()
@@ -147,7 +147,7 @@ class MemoryFlash:
 
 
 def apply_operation(
-    image: bytearray, operation: "Operation", weak: "dict[int, int] | None" = None
+    image: bytearray, operation: Operation, weak: dict[int, int] | None = None
 ) -> None:
     """Apply an operation to `image` in full.
 
@@ -167,12 +167,12 @@ def apply_operation(
         image[at : at + len(data)] = (old & _as_integer(data)).to_bytes(len(data), "little")
 
 
-def _as_integer(data: "Buffer") -> int:
+def _as_integer(data: Buffer) -> int:
     """Return `data` as one integer. Bit operations on it are far faster than a loop over bytes."""
     return int.from_bytes(data, "little")
 
 
-def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
+def _update_weak_bits(weak: dict[int, int], at: int, data: bytes | None) -> None:
     """Forget the weak bits that a complete operation has made stable.
 
     An erase (`data` is None) makes its whole sector stable. A write stabilizes only the bits that
@@ -187,7 +187,7 @@ def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> 
 
 
 def apply_interrupted(
-    image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
+    image: bytearray, operation: Operation, rng: Rng, weak: dict[int, int]
 ) -> None:
     """Apply an operation that is interrupted by a power cut.
 
@@ -218,7 +218,7 @@ def apply_interrupted(
             image[at + i] &= data[i] | untouched_bits
 
 
-def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
+def _erase_partly(image: bytearray, at: int, effect: int, rng: Rng) -> None:
     """Erase a random range of the sector at `at`, or random bits, as `effect` says."""
     if effect == _A_PART:
         first = at + rng.below(SECTOR)
@@ -233,7 +233,7 @@ def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
 
 
 def _apply_with_weak_bits(
-    image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
+    image: bytearray, operation: Operation, rng: Rng, weak: dict[int, int]
 ) -> None:
     """Apply an operation almost completely.
 

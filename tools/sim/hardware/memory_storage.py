@@ -22,7 +22,7 @@ class MemorySpool:
         self.size = size
         self._data = bytearray(b"\xff" * size)
 
-    def write(self, offset: int, data: "Buffer") -> None:
+    def write(self, offset: int, data: Buffer) -> None:
         """Write `data`. As on flash, this can only clear bits. Data beyond the end is dropped."""
         old = self.read(offset, len(data))
         is_blank = old == b"\xff" * len(old)
@@ -32,14 +32,14 @@ class MemorySpool:
             new = bytes([a & b for a, b in zip(old, data)])  # noqa: B905
         self._data[offset : offset + len(old)] = new
 
-    def read(self, offset: int, size: int) -> "Buffer":
+    def read(self, offset: int, size: int) -> Buffer:
         return self._data[offset : offset + size]
 
 
 class MemoryStorage(WearCounters):
     """Journal storage in memory. `image` is what survives a power cut."""
 
-    def __init__(self, image: "Buffer" = b"") -> None:
+    def __init__(self, image: Buffer = b"") -> None:
         super().__init__()
         self.spool = MemorySpool()
         self.image = bytearray(image)
@@ -67,12 +67,12 @@ class MemoryStorage(WearCounters):
         """Do nothing, because records in memory need no mark to show that they are complete."""
         pass
 
-    def read(self, n: int) -> "Buffer":
+    def read(self, n: int) -> Buffer:
         chunk = bytes(self.image[self._at : self._at + n])
         self._at += len(chunk)
         return chunk
 
-    def append(self, record: "Buffer", sequence: int) -> None:
+    def append(self, record: Buffer, sequence: int) -> None:
         if self.failing:
             raise OSError(FULL)
         super().append(record, sequence)  # Only updates the wear counters.
@@ -129,11 +129,11 @@ class MemoryFiles:
         self.contents: dict[str, bytes] = {}
         self.folders: set[str] = set()
 
-    def names(self) -> "list[str]":
+    def names(self) -> list[str]:
         """Return the names of the files in APP_FOLDER."""
         return [name for name in self.contents if name.startswith(APP_FOLDER)]
 
-    def open(self, name: str, mode: str) -> "Any":
+    def open(self, name: str, mode: str) -> Any:
         """Open a file to read ("rb"), append ("ab") or overwrite it. Writing creates its folder."""
         if mode != "rb":
             if "/" in name:
@@ -171,7 +171,7 @@ class MemoryFiles:
         """Return the free bytes."""
         return 1024 * self.capacity_kb - sum([len(data) for data in self.contents.values()])
 
-    def keep_reserve(self) -> "tuple[()]":
+    def keep_reserve(self) -> tuple[()]:
         """Return no steps to run, because this file system keeps no reserve of space."""
         return ()
 
@@ -186,7 +186,7 @@ class MemoryFiles:
 class _WritableFile:
     """A file open for writing. Its contents become visible when it is closed."""
 
-    def __init__(self, contents: "dict[str, bytes]", name: str, data: bytes) -> None:
+    def __init__(self, contents: dict[str, bytes], name: str, data: bytes) -> None:
         self._contents = contents
         self._name = name
         self._data = bytearray(data)
@@ -195,7 +195,7 @@ class _WritableFile:
     def tell(self) -> int:
         return len(self._data)
 
-    def write(self, data: "Buffer") -> None:
+    def write(self, data: Buffer) -> None:
         self._data.extend(data)
 
     def close(self) -> None:

@@ -26,7 +26,7 @@ class MemoryNetwork(AccessPoint):
         neighbours: Access points with the same name that stay on while the router is off.
     """
 
-    def __init__(self, clock: "Callable[[], float]", channel: int = 1) -> None:
+    def __init__(self, clock: Callable[[], float], channel: int = 1) -> None:
         super().__init__(channel)
         self.clock = clock
         self.has_router = True
@@ -50,7 +50,7 @@ class MemoryNetwork(AccessPoint):
             point for point in own_points + self.neighbours if node_id not in point.out_of_range
         ]
 
-    def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> "Stream":
+    def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> Stream:
         """Raise OSError, because this network has no servers. A subclass may open a stream."""
         raise OSError(errno.EHOSTUNREACH)
 
@@ -71,14 +71,14 @@ class MemoryRouter(Router):
     def dns_server(self) -> str:
         return "10.0.0.1"
 
-    def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
+    def connect(self, host: str, port: int, is_udp: bool = False) -> Stream:
         return _WirelessStream(self.network.connect(self, host, port, is_udp), self.wlan)
 
 
 class _WirelessStream:
     """A stream that carries no data while the router is unreachable."""
 
-    def __init__(self, stream: "Stream", wlan: WifiDriver) -> None:
+    def __init__(self, stream: Stream, wlan: WifiDriver) -> None:
         self._stream = stream
         self._wlan = wlan
 
@@ -88,7 +88,7 @@ class _WirelessStream:
     def read(self) -> bytes:
         return self._stream.read() if self._wlan.has_link() else b""
 
-    def write(self, data: "Buffer") -> int:
+    def write(self, data: Buffer) -> int:
         """Write `data`. Without a link, the data is lost but still reported as written."""
         return self._stream.write(data) if self._wlan.has_link() else len(data)
 

@@ -53,7 +53,7 @@ class AccessPoint:
         out_of_range: The ids of the nodes that it does not reach.
     """
 
-    def __init__(self, channel: int, ssid: "str | None" = None, key: "str | None" = None) -> None:
+    def __init__(self, channel: int, ssid: str | None = None, key: str | None = None) -> None:
         self.channel = channel
         self.ssid = ssid
         self.key = key
@@ -83,10 +83,10 @@ class WifiDriver:
 
     def __init__(
         self,
-        clock: "Callable[[], float]",
-        block: "Callable[[int], object]",
-        in_range: "Callable[[], list[AccessPoint]]",
-        on_tune: "Callable[[int], object]",
+        clock: Callable[[], float],
+        block: Callable[[int], object],
+        in_range: Callable[[], list[AccessPoint]],
+        on_tune: Callable[[int], object],
     ) -> None:
         self._clock = clock
         self._block = block
@@ -116,7 +116,7 @@ class WifiDriver:
 
     # The methods of `network.WLAN`.
 
-    def connect(self, ssid: "str | None" = None, key: "str | None" = None) -> None:
+    def connect(self, ssid: str | None = None, key: str | None = None) -> None:
         self._block_caller(CALL_MS)
         self._require_no_attempt()
         if ssid is not None:
@@ -145,7 +145,7 @@ class WifiDriver:
             raise OSError("Wifi Not Connected")
         return -60
 
-    def config(self, name: str = "", **values: "Any") -> "int | None":
+    def config(self, name: str = "", **values: Any) -> int | None:
         """Get the channel, or set parameters. Only `channel` and `reconnects` have an effect."""
         self._block_caller(CALL_MS if "channel" in values else 0)
         if name:  # A query. The model answers every query with the channel.
@@ -236,7 +236,7 @@ class WifiDriver:
             return self._since_ms + _BEACON_MS - last_beacon_age_ms
         return self._since_ms + _ANSWER_MS
 
-    def _access_point(self) -> "AccessPoint | None":
+    def _access_point(self) -> AccessPoint | None:
         """Return a reachable access point that matches the channel and the SSID, or None."""
         for router in self._in_range():
             # An access point whose `ssid` is None answers to any SSID.
