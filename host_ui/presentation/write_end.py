@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from raftnow.client.observer.state.model import Model
 from raftnow.client.protocol.requests import DONE, STATE_REJECTED, Command
+from raftnow.client.protocol.requests import STATE_INDETERMINATE as UNKNOWN
 from raftnow.raft.wire.message import SESSION_COMMAND
 
 
@@ -13,37 +14,57 @@ class WriteEnd(NamedTuple):
 
     state: str
     text: str
-    is_committed: bool = False  # True also if the store has then rejected it
+    is_committed: bool = False  # also if the store has then rejected it
 
 
-def end_of(write: Command, model: Model) -> WriteEnd | None:
+def end_of(write: Command, model: Model, known: WriteEnd | None) -> WriteEnd | None:
     """Return the end of an indeterminate `write`, or None while `model` does not show it.
 
+    The model forgets old entries, so the end that was `known` before stays unless it shows another.
     A write that was rolled back can be sent again, so no text says "never".
     """
-    if model.committed is None:
-        return None
+    if model.committed is None or (known and known.is_committed and known.state != UNKNOWN):
+        return known
     copies = _copies(write, model)
     for index, term in copies:
         if model.is_committed(index, term):
-            if refusal := model.refusals.get(index):
-                return WriteEnd(STATE_REJECTED, f"rejected late, as entry {index}: {refusal}", True)
-            return WriteEnd(DONE, f"committed late, as entry {index}", True)
+            return _committed(index, model.refusals.get(index))
 
     # An entry whose frame this host has missed may be one more copy.
     later = range(write.after_index + 1, model.committed.last + 1)
     if not all(model.entry(index, model.committed_term(index) or 0) for index in later):
-        return None
+        return known
+    if not copies:
+        text = "no leader has taken it: it is in no log, and has changed nothing"
+        return WriteEnd(STATE_REJECTED, text) if _are_all_logs_committed(model) else known
     # Terms never decrease along a log, so an entry cannot follow a committed one of a later term.
     _, last_term = model.committed.runs[-1]
-    if not copies or not all(model.is_overruled(i, term) or term < last_term for i, term in copies):
+    if not all(model.is_overruled(index, term) or term < last_term for index, term in copies):
         return None
     index, term = copies[-1]
+    text = f"entry {index} was rolled back, and has changed nothing"
     if any(node.log and node.log.term_at(index) == term for node in model.nodes.values()):
-        return WriteEnd(
-            STATE_REJECTED, f"a newer leader lacks entry {index}, and will roll it back"
-        )
-    return WriteEnd(STATE_REJECTED, f"entry {index} was rolled back, and has changed nothing")
+        text = f"a newer leader lacks entry {index}, and will roll it back"
+    return WriteEnd(STATE_REJECTED, text)
+
+
+def _committed(index: int, refusal: str | None) -> WriteEnd:
+    """`refusal` is as in `Model.refusals`, or None if the store's verdict is not known."""
+    if refusal is None:
+        return WriteEnd(UNKNOWN, f"committed late, as entry {index}: see the store", True)
+    if refusal:
+        return WriteEnd(STATE_REJECTED, f"rejected late, as entry {index}: {refusal}", True)
+    return WriteEnd(DONE, f"committed late, as entry {index}", True)
+
+
+def _are_all_logs_committed(model: Model) -> bool:
+    """Return True if all members are in view, and none has an entry that is not committed."""
+    return model.members.keys() <= model.nodes.keys() and all(
+        not node.unreachable
+        and node.log
+        and model.is_committed(node.log.last, node.log.term_at(node.log.last) or 0)
+        for node in model.nodes.values()
+    )
 
 
 def _copies(write: Command, model: Model) -> list[tuple[int, int]]:

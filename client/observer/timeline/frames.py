@@ -42,6 +42,8 @@ _HELLO_STATES = dict(enumerate(("new", "ready", "joined", "lost")))
 NAMES = [
     "type",
     "node",
+    "from",
+    "to",
     "way",
     "dropped",
     "rssi_dbm",
@@ -89,7 +91,8 @@ def fields(received: ReceivedFrame) -> dict[str, FieldValue]:
     body = [name for name, _, _ in FIELDS[message.type]]
     for name in _HEADER + body:
         values[name] = getattr(message, name)
-    values |= {"type": TYPE_NAMES[message.type], "node": [message.src, message.dst]}
+    values |= {"from": message.src, "to": message.dst, "node": [message.src, message.dst]}
+    values["type"] = " ".join(dict.fromkeys([TYPE_NAMES[message.type], kind_of(message)]))
 
     if message.type in WITH_ENTRIES:
         entries = message.entries
@@ -224,7 +227,7 @@ def in_papers_words(message: Message) -> PaperMessage:
 
 
 def explain_fields(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
-    """Yield (name, formatted value, meaning) for each field of a frame."""
+    """Yield (name, formatted value, meaning) for each field of a frame, the header's last."""
     message = received.message
     if message is None:
         yield "dropped", received.reason or "", "why this frame is ignored"
@@ -232,12 +235,12 @@ def explain_fields(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
 
     # A decoded Message has no attributes for the header's version and cluster.
     _version_field, type_field, _cluster_field, *other_header_fields = HEADER_FIELDS
-    for name, _, meaning in (type_field, *other_header_fields, *FIELDS[message.type]):
-        yield name, _field_text(message, name), meaning
     if message.type in WITH_ENTRIES:
         for index, (term, kind, data) in enumerate(message.entries, message.prev_index + 1):
             yield f"entry {index}", entry_text(kind, data), f"of term {term}"
-    elif message.type in WITH_BYTES:
+    for name, _, meaning in (*FIELDS[message.type], type_field, *other_header_fields):
+        yield name, _field_text(message, name), meaning
+    if message.type in WITH_BYTES:
         yield "data", message.data.hex(" "), f"{len(message.data)} bytes"
 
 
@@ -328,4 +331,5 @@ class Search:
         if not self.filter:
             return True
         # Fields are only decoded if the filter needs them.
-        return self.filter.matches(format_frame(item), lambda name: fields(item).get(name))
+        text = f"{format_frame(item)} {columns_of(item)[-1]}"
+        return self.filter.matches(text, lambda name: fields(item).get(name))

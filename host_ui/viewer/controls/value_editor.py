@@ -34,14 +34,15 @@ class ValueEditor(QLineEdit):
         self.refresh()
 
     def refresh(self) -> None:
-        """Follow the card, which moves with a partition. Close if the value cannot be changed."""
+        """Follow the card, which moves with a partition. Close if the view leaves the present."""
         if self.isHidden():
             return
         node, key = self._place
         boxes = {its_key: box for (its_key, _), box in self._topology.editable_values(node)}
-        if key not in boxes:
+        if not self._topology.is_live:
             self._close()
-            return
+        if key not in boxes:
+            return  # It stays open, or the keys that the user is typing would be shortcuts.
         box = boxes[key]
         width = max(box.width(), self.fontMetrics().horizontalAdvance("0" * _DIGITS_MIN))
         top = box.top() + box.height() / 3  # The key above the value stays in view.

@@ -42,8 +42,9 @@ class LessonPage(Page):
         self.header.label.show_texts(self._lesson.title)
         self.time_bar.setVisible(self._has_details)
         has_side = self._has_details or scene.options.has("log")
-        if has_side == self.side.isHidden():
-            self.side.setVisible(has_side)
+        _, right = self._halves
+        if has_side == right.isHidden():
+            right.setVisible(has_side)
             self._grid.setColumnStretch(1, self._shares[1] if has_side else 0)
 
     def _sources_of_texts(self, scene: Scene) -> tuple[object, ...]:

@@ -44,7 +44,7 @@ READ_S = 0.008  # time budget for loading a recording in each repaint
 # How the nodes and the column beside them share the width.
 SHARES = 60, 40
 WIDE_LOG_SHARES = 55, 45
-DRAWER_SHARES = 5600, 4400  # of the height, for the nodes and for what Details adds below them
+DRAWER_SHARES = 5600, 4400  # of the height, above the tabs of Details and from them on
 
 Buttons = dict[str, Callable[[], None]]
 
@@ -201,11 +201,12 @@ class Page(QWidget):
             not_null(self.panels.banners.layout()).addWidget(banner)
         self.side = Scroller(column(alarm, self.panels.side))
         self.side.setObjectName("side")
-        left = QSplitter(Qt.Orientation.Vertical)
-        left.setChildrenCollapsible(False)
-        left.addWidget(self.topology)
-        left.addWidget(self.panels.drawer)
-        left.setSizes(DRAWER_SHARES)
+        # A scenario's nodes need their whole height, and its log needs little.
+        split = QSplitter(Qt.Orientation.Vertical)
+        split.addWidget(self.side if self.shows else self.topology)
+        split.addWidget(self.panels.drawer)
+        split.setSizes(DRAWER_SHARES)
+        self._halves = (self.topology, split) if self.shows else (split, self.side)
 
         grid = self._grid = QGridLayout(self)
         grid.setContentsMargins(0, 0, 0, 0)
@@ -214,10 +215,11 @@ class Page(QWidget):
         grid.addWidget(self.header, 1, 0, 1, 2)
         if caption is not None:
             grid.addWidget(caption, 3, 0, 1, 2)
+            self.topology.setMinimumHeight(0)  # In a small window, it would cover the caption.
         grid.addWidget(self.time_bar, 4, 0, 1, 2)
         grid.setRowStretch(2, 1)
         self._shares = WIDE_LOG_SHARES if "members" in self.shows else shares
-        for position, widget in enumerate((left, self.side)):
+        for position, widget in enumerate(self._halves):
             widget.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Ignored)
             grid.addWidget(widget, 2, position)
             grid.setColumnStretch(position, self._shares[position])

@@ -80,7 +80,7 @@ class FilteredList[Row](QWidget):
         names: The field names that a filter may use.
 
     Attributes:
-        status: A label beside the filter.
+        top_row: Has the filter, and the label `status`.
     """
 
     chosen = pyqtSignal(object)
@@ -123,7 +123,7 @@ class FilteredList[Row](QWidget):
         for signal in (self.view.clicked, self.view.activated):
             signal.connect(lambda index: self.chosen.emit(self.model.rows[index.row()]))
 
-        top = QHBoxLayout()
+        top = self.top_row = QHBoxLayout()
         top.setContentsMargins(4, 0, 0, 0)
         top.addWidget(self.line, 1)
         top.addWidget(self.status)

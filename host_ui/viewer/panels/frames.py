@@ -4,7 +4,7 @@ import time
 from html import escape
 
 from PyQt6.QtCore import QModelIndex, Qt
-from PyQt6.QtWidgets import QHeaderView, QSplitter, QTableView, QTextBrowser
+from PyQt6.QtWidgets import QHeaderView, QPushButton, QSplitter, QTableView, QTextEdit
 
 from raftnow.client.observer.timeline import frames
 from raftnow.client.protocol.client import ReceivedFrame
@@ -17,7 +17,7 @@ from raftnow.raft.wire.framing import FRAME_MAX
 SEARCH_S = 0.01  # time budget for the search in each repaint
 # After a click, the search may take this long. The UI is blocked meanwhile.
 AT_ONCE_S = 0.2
-# {a column's title: its widest usual text}. The last column gets the width that is left.
+# {a column's title: its widest usual text}. The last one also gets any spare width.
 COLUMNS = {
     "time": "00:00:00.000",
     "from": "client 000",
@@ -25,13 +25,15 @@ COLUMNS = {
     "type": "RequestPreVote",
     "term": "0000",
     f"bytes/{FRAME_MAX}": "",
-    "summary": "",
+    "summary": "x = 0 · 00 after 00 of term 0, commit 00",
 }
 type _Found = tuple[int, ReceivedFrame]  # with its item number in the timeline
 
 
 class Frames(QSplitter):
     """Shows the newest frames that match the filter. A selected frame's fields appear beside them.
+
+    The table holds still while a frame is selected, or the user has scrolled up.
 
     Attributes:
         received: The frame whose fields are shown.
@@ -41,12 +43,14 @@ class Frames(QSplitter):
         super().__init__(Qt.Orientation.Horizontal)
         self._player = player
         self._fitted_px = 0
+        self._has_all = False  # whether the table has the result of a finished search
         self.received = None
 
         view = self._view = QTableView()
         view.setObjectName("frames")
         view.setShowGrid(False)
         view.setWordWrap(False)
+        view.setHorizontalScrollMode(QTableView.ScrollMode.ScrollPerPixel)
         view.setTabKeyNavigation(False)
         view.setSelectionBehavior(QTableView.SelectionBehavior.SelectRows)
         view.setSelectionMode(QTableView.SelectionMode.SingleSelection)
@@ -62,13 +66,19 @@ class Frames(QSplitter):
         not_null(view.selectionModel()).currentChanged.connect(self._show_fields)
         self._search = frames.Search(player.timeline, self.list.filter)
 
-        self.fields = QTextBrowser()
-        self.fields.setOpenLinks(False)
-        self.fields.anchorClicked.connect(self._close_fields)
+        self.follow_button = QPushButton("Follow again")
+        self.follow_button.setFocusPolicy(Qt.FocusPolicy.TabFocus)
+        self.follow_button.clicked.connect(self._follow)
+        self.follow_button.hide()
+        self.list.top_row.addWidget(self.follow_button)
+        self.list.line.textChanged.connect(self._follow)
+
+        self.fields = QTextEdit()
+        self.fields.setReadOnly(True)
         self.fields.setAccessibleName("frame fields")
         self.addWidget(self.list)
         self.addWidget(self.fields)
-        self.setSizes([5300, 4700])  # Only the ratio of these sizes matters.
+        self.setSizes([6000, 4000])  # Only the ratio of these sizes matters.
         self.fields.hide()
 
     @property
@@ -87,12 +97,18 @@ class Frames(QSplitter):
         deadline_s = time.perf_counter() + seconds
         self._search.go(self._player.number, lambda: time.perf_counter() < deadline_s)
 
-    def refresh(self, seconds: float = SEARCH_S) -> None:
+    def refresh(self, seconds: float = SEARCH_S / 2) -> None:
         """Search for up to `seconds`, and show what has been found so far."""
         self.search(seconds)
         self._fit_to_font()
-        self.list.show_rows(self._search.found[::-1])
-        self.list.show_status(self._status() if self.list.filter else "")
+        rows = self.list.model.rows
+        bar = not_null(self._view.verticalScrollBar())
+        is_held = bool(rows) and (self.received is not None or bar.value() < bar.maximum())
+        self.follow_button.setVisible(is_held)
+        if not is_held or not self._has_all or rows[-1][0] > self._player.number:
+            self._has_all = self._search.is_done
+            self.list.show_rows(self._search.found[::-1])
+            self.list.show_status(self._status() if self.list.filter else "")
 
     def _status(self) -> str:
         search = self._search
@@ -134,15 +150,15 @@ class Frames(QSplitter):
             f"<td><b>{escape(value)}</b> &nbsp;<i>{escape(meaning)}</i></td></tr>"
             for name, value, meaning in frames.explain_fields(self.received)
         )
-        close = "<div align='right'><a href='close'>close</a></div>"
-        self.fields.setHtml(f"{close}<table cellpadding='2'>{rows}</table>")
+        self.fields.setHtml(f"<table cellpadding='2'>{rows}</table>")
         self.fields.show()
 
-    def _close_fields(self) -> None:
+    def _follow(self) -> None:
         not_null(self._view.selectionModel()).clear()
         self.received = None
+        self._has_all = False
         self.fields.hide()
-        self._view.setFocus()
+        self._view.scrollToBottom()
 
 
 def _colour(row: _Found) -> str:

@@ -34,7 +34,9 @@ from raftnow.host_ui.viewer.widgets.tiles import draw_tile, tile_size
 
 _GONE_OPACITY = 0.7
 _TRAY_PADDING = 4  # px
-_NAMED_NEXT_ROWS_MAX = 4  # With more logs, the mark of a next index has no room for its word.
+# With more logs or lower rows, the mark of a next index has no room for its word.
+_NAMED_NEXT_ROWS_MAX = 4
+_NAMED_NEXT_EMS = 4.8
 
 
 class TileLog(LogView):
@@ -112,6 +114,11 @@ class TileLog(LogView):
         is_large = self._is_lesson or "terms" in self._shows or self._scene.options.is_basic
         return 9 if is_large else 4.6
 
+    @property
+    def _names_next(self) -> bool:
+        is_high = self._row_height >= _NAMED_NEXT_EMS * self.fontInfo().pixelSize()
+        return is_high and len(self._heads) <= _NAMED_NEXT_ROWS_MAX
+
     def minimumSizeHint(self) -> QSize:
         return QSize(200, self._height_for(2.2))
 
@@ -143,7 +150,7 @@ class TileLog(LogView):
     def _row_box(self, row: int) -> QRectF:
         gap = self._row_height / 7
         top = self._margin + row * self._row_height + gap / 2
-        next_ems = 1.4 if len(self._heads) <= _NAMED_NEXT_ROWS_MAX else 0.2
+        next_ems = 1.4 if self._names_next else 0.2
         below = next_ems * self._px if "next" in self._shows else 0
         return QRectF(self._left, top, self._room, self._row_height - gap - below)
 
@@ -211,7 +218,7 @@ class TileLog(LogView):
                 corners = [tip + QPointF(side, 1.1) * self._px / 2 for side in (-1, 1)]
                 set_style(painter, "lead")
                 painter.drawPolygon(QPolygonF([tip, *corners]))
-                if len(self._heads) <= _NAMED_NEXT_ROWS_MAX:
+                if self._names_next:
                     box = QRectF(cell.left(), tip.y() + self._px / 2, cell.width(), 1.2 * self._px)
                     share = min(1, 0.85 * box.width() / text_width("next", self._px, bold=True))
                     draw_box(painter, box, 5, "lead")

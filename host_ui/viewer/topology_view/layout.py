@@ -20,6 +20,7 @@ _RING_PREFERENCE = 1.15  # The user's zoom breaks up a ring once it asks for thi
 _STAGE_GAP = 64  # Messages need this much room between two cards of a scenario.
 _WALL_GAP = 12  # px
 _STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
+_LOW = 400  # px. A lower ring is as wide as one of this height, so that marks have room to fly.
 
 
 class Area(NamedTuple):
@@ -60,7 +61,9 @@ def _centres(
     places: Places, area: Area, card: tuple[float, float], zoom: float
 ) -> list[tuple[float, float]]:
     width, height = card[0] * zoom, card[1] * zoom
-    range_x = min(area.width, _STRETCH_MAX * area.height + width) - width
+    range_x = min(area.width, _STRETCH_MAX * max(area.height, _LOW) + width) - width
+    if _zoom(places, area._replace(width=range_x + width), card, 0) < zoom:
+        range_x = area.width - width  # The cards would overlap.
     range_y = area.height - height
     middle_x = area.left + area.width / 2
     middle_y = area.top + area.height / 2

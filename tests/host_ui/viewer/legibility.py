@@ -132,14 +132,16 @@ def _view_faults(view: QAbstractItemView) -> Iterator[str]:
 
     selection = view.selectionModel()
     for cell in cells:
-        room = view.visualRect(cell).intersected(viewport.rect()).width()
+        can_scroll = view.horizontalScrollBar().isVisible()
+        box = view.visualRect(cell)
+        room = (box if can_scroll else box.intersected(viewport.rect())).width()
         is_users_path = view.objectName() == "sidebar" or str(cell.data()).startswith("/")
         if not is_ours and not is_users_path and view.sizeHintForIndex(cell).width() > room:
             yield f"{cell.data()!r} is cut short"
         if not model.flags(cell) & Qt.ItemFlag.ItemIsEnabled:
             continue
         # Some rows of each kind suffice.
-        if cell.row() - cells[0].row() < 5:
+        if cell.row() - cells[0].row() < 5 and box.left() + 30 < viewport.width():
             area = view.visualRect(cell).adjusted(2, 2, -2, -2)
             selection.clearSelection()
             yield from _faintness(viewport, area, cell.data())

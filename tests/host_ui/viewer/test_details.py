@@ -1,10 +1,10 @@
 """The layout of Details, and what a small window or a small cluster must still show."""
 
-from itertools import count
+from itertools import combinations, count
 from types import SimpleNamespace
 
 import pytest
-from PyQt6.QtCore import QPoint, QRectF
+from PyQt6.QtCore import QPoint, QPointF, QRectF, QSizeF
 from PyQt6.QtWidgets import QMenuBar, QToolButton
 
 from raftnow.client.observer.state.events import COMMIT, Event
@@ -14,7 +14,8 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.panels import frames
 from raftnow.host_ui.viewer.panels.timeline import TimelinePanel
-from raftnow.host_ui.viewer.topology_view import host_link
+from raftnow.host_ui.viewer.topology_view import host_link, layout
+from raftnow.host_ui.viewer.widgets.drawing import centred
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import drawn_texts, fill, show_panel, submit
 
@@ -143,3 +144,29 @@ def test_narrow_entry_shows_its_command(window, qtbot):
     narrow = [one.cells[0].text for one in columns if one.is_narrow]
     assert narrow
     assert all(text.removeprefix("[2] ") in texts for text in narrow)
+
+
+def test_frames_hold_still_while_one_is_selected_and_are_found_by_their_words(window, qtbot):
+    show_panel(window, "frames")
+    panel = window.panels.frames
+    panel.list.line.setText("type:heartbeat from:1")
+    qtbot.waitUntil(lambda: panel.list.status.text().endswith("found") and panel.list.model.rows)
+
+    panel.list.view.setCurrentIndex(panel.list.model.index(0, 0))
+    held = panel.list.model.rows
+    qtbot.wait(1000)
+    assert panel.list.model.rows == held
+
+    panel.follow_button.click()
+    qtbot.waitUntil(lambda: panel.list.model.rows != held)
+    assert panel.fields.isHidden()
+
+
+@pytest.mark.parametrize("size", [(770, 260), (1900, 260), (800, 330)])
+@pytest.mark.parametrize("nodes", [3, 5, 9])
+def test_cards_in_a_low_view_do_not_overlap(size, nodes):
+    area = layout.Area(0, 0, size[0], size[1] - 130)
+    zoom, (centres,) = layout.arrange((nodes,), (area,), (212, 114), 1, 1)
+
+    boxes = [centred(QPointF(*at), QSizeF(212, 114) * zoom) for at in centres]
+    assert not any(one.intersects(other) for one, other in combinations(boxes, 2))

@@ -134,4 +134,4 @@ def test_all_of_free_play_s_window_can_be_read(open_window, qtbot, look):
     reader.trigger([*actions_of(window), window.close])
 
     assert not reader.faults, "\n".join(dict.fromkeys(reader.faults))
-    assert reader.seen >= Counter(tab=6, menu=7, popup=1, dialog=5), reader.seen
+    assert reader.seen >= Counter(tab=7, menu=7, popup=1, dialog=5), reader.seen

@@ -131,7 +131,10 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
     cluster.network.loses = is_forward
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
-        assert "indeterminate" in submit(window, qtbot, "add", 2, 4)
+        window.panels.form.what.setCurrentText("add")
+        fill(window, 3, 2, 4)
+        window.panels.form.submit()
+        qtbot.waitUntil(lambda: "it is in no log" in window.panels.form.result.text())
 
     # Once the network works again, the retry commits with the same session and sequence number.
     write_id = window.panels.form.command.session, window.panels.form.command.sequence

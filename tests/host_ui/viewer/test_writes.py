@@ -87,6 +87,9 @@ def test_form_tells_of_a_late_commit(window, qtbot, cluster, monkeypatch, values
     qtbot.waitUntil(lambda: end in form.result.text())
     assert form.retry_button.isHidden()
     qtbot.waitUntil(lambda: column(window, 0)["2"] == value)
+    window.model.refusals.clear()  # as after 64 more entries
+    form.refresh()
+    assert end in form.result.text()
 
 
 def test_form_tells_of_a_rollback_and_can_send_the_write_again(window, qtbot, cluster, monkeypatch):
