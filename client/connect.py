@@ -7,7 +7,8 @@ from pathlib import Path
 
 from raftnow.client.config.cluster_config import PATH, ClusterConfig, check_owner
 from raftnow.client.connection.connection import Connection
-from raftnow.client.connection.link import Link
+from raftnow.client.connection.link import TICK_S, Link
+from raftnow.client.connection.loop_runner import LoopRunner
 from raftnow.client.errors import UserError
 from raftnow.client.operations.naming import resolve_node
 from raftnow.client.running_demo import CLUSTER_FILE, is_running
@@ -77,7 +78,8 @@ async def connect(
             link = stack.enter_context(Link.to(cluster))
             # Connect first, because resolving a name fails if no node responds.
             await Connection(link, timeout).open()
-            node_id = None if node is None else resolve_node(link, node)
+            runner = LoopRunner(link)
+            node_id = None if node is None else await runner.run(resolve_node(link, node), TICK_S)
         except UserError as error:
             raise Unavailable(str(error)) from None
         yield stack.enter_context(contextlib.closing(Connection(link, timeout, node_id)))

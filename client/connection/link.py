@@ -1,9 +1,9 @@
 """A `Client` with a UDP socket and a clock.
 
     with Link("127.0.0.1", 5310, "demo", secret) as link:
-        print(link.propose(None, set_command(3, 42), 5).text)
+        print(complete(link.propose(None, set_command(3, 42), 5)).text)
 
-The viewer uses the same class, and calls `poll()` regularly. The package `operations` builds on it.
+All that waits is a coroutine, and tasks.py says how to run one. The package `operations` has more.
 """
 
 import logging
@@ -11,11 +11,12 @@ import math
 import os
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Self
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.diagnostics import Diagnostics
+from raftnow.client.connection.tasks import NextPoll
 from raftnow.client.connection.transport import AWAY_MS, Transport
 from raftnow.client.errors import UserError
 from raftnow.client.protocol import queries
@@ -102,7 +103,7 @@ class Link:
         ValueError: If the secret has an invalid length.
     """
 
-    tick_s = TICK_S  # `run` polls at least this often.
+    tick_s = TICK_S  # `until` polls at least this often.
 
     def __init__(
         self,
@@ -212,31 +213,31 @@ class Link:
         """Return True if the cluster file says that a new value of `key` must be a string."""
         return self.config is not None and self.config.needs_string(key)
 
-    def run(self, until: Callable[[], object], timeout_s: float) -> bool:
-        """Poll until `until()` is true.
+    async def until(
+        self, is_done: Callable[[], object], timeout_s: float = math.inf, is_patient: bool = False
+    ) -> bool:
+        """Wait until `is_done()` is true after a poll.
 
         Returns:
             True, or False if `timeout_s` passes first.
 
         Raises:
-            LinkError: If the collector does not respond for 5 s.
+            LinkError: If the collector does not respond for 5 s, unless this `is_patient`.
         """
-        end = self.monotonic_s() + timeout_s
-        while True:
-            self.poll()
-            if until():
-                return True
-            left_s = end - self.monotonic_s()
+        end_s = self.monotonic_s() + timeout_s
+        await NextPoll(self, 0)
+        while not is_done():
+            left_s = end_s - self.monotonic_s()
             if left_s <= 0:
                 return False
-            problem = self.transport.silence_reason()
-            if problem:
+            if not is_patient and (problem := self.transport.silence_reason()):
                 raise LinkError(problem)
-            self.transport.wait_readable(min(self.tick_s, left_s))
+            await NextPoll(self, min(self.tick_s, left_s))
+        return True
 
-    def wait(self, seconds: float) -> None:
-        """Poll for `seconds`. Raises LinkError, as `run` does."""
-        self.run(lambda: False, seconds)
+    async def sleep(self, seconds: float, is_patient: bool = False) -> None:
+        """Wait for `seconds`. Raises LinkError, as `until` does."""
+        await self.until(lambda: False, seconds, is_patient)
 
     def monotonic_s(self) -> float:
         """Return the elapsed seconds, not counting while the host sleeps or a demo is paused."""
@@ -266,7 +267,7 @@ class Link:
             return followers[attempt % len(followers)]
         return self.leader()
 
-    def wait_leader(self, timeout_s: float, other_than: int | None = None) -> int:
+    async def wait_leader(self, timeout_s: float, other_than: int | None = None) -> int:
         """Wait for a leader other than node `other_than`, and return its id.
 
         Raises:
@@ -280,27 +281,27 @@ class Link:
             leader = self.leader()
             return leader not in (None, other_than)
 
-        if not self.run(has_leader, timeout_s) or leader is None:
+        if not await self.until(has_leader, timeout_s) or leader is None:
             raise LinkError(self.diagnostics.no_leader_text(timeout_s))
         return leader
 
-    def wait_connected(self) -> None:
+    async def wait_connected(self) -> None:
         """Wait until a collector or the USB link answers. Raises LinkError if none does."""
-        self.run(lambda: self.transport.has_answered, math.inf)
+        await self.until(lambda: self.transport.has_answered)
 
-    def wait_node(self, timeout_s: float) -> None:
+    async def wait_node(self, timeout_s: float) -> None:
         """Wait for a frame from any node.
 
         Raises:
             LinkError: If none arrives within `timeout_s`. The message includes a diagnosis.
         """
-        if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
+        if not await self.until(lambda: len(self.client.nodes) > 0, timeout_s):
             raise LinkError(
                 self.diagnostics.explain()
                 or f"no node answers: {self.diagnostics.how_to_learn_more()}"
             )
 
-    def propose(self, node: int | None, data: bytes, timeout_s: float) -> Command:
+    async def propose(self, node: int | None, data: bytes, timeout_s: float) -> Command:
         """Submit a state machine command and wait for its result.
 
         If `node` does not respond within 5 s, the command fails over to other nodes. It is
@@ -323,33 +324,32 @@ class Link:
         # s, which leaves time to try other nodes.
         if node is None:
             command.result_timeout_ms = 1000 * timeout_s
-        self.wait_result(command, timeout_s)
+        await self.wait_result(command, timeout_s)
 
         # If `node` has given no result, let any node try for the remaining time.
         left_s = timeout_s - (self.now_ms() - began_ms) / 1000
         if command.state == STATE_INDETERMINATE and node is not None and left_s > 0:
             self.client.retry(command, None, self.now_ms())
             command.result_timeout_ms = 1000 * left_s
-            self.wait_result(command, left_s)
+            await self.wait_result(command, left_s)
         if command.node is None:
             # The client chose no node, which means that it was still waiting for a leader.
             raise LinkError(self.diagnostics.no_leader_text(timeout_s))
         return command
 
-    def wait_result(self, command: Command, timeout_s: float) -> Command:
-        """Wait until `command` has finished, and return it. Raises LinkError, like `run`."""
+    async def wait_result(self, command: Command, timeout_s: float) -> Command:
+        """Wait until `command` has finished, and return it. Raises LinkError, like `until`."""
         try:
             # Wait one extra tick, so that the command's own timeout fires first.
-            self.run(lambda: command.finished, timeout_s + TICK_S)
+            await self.until(lambda: command.finished, timeout_s + TICK_S)
         except LinkError as error:
             was_sent = command.copies > 0
             if was_sent:
                 raise LinkError(f"the change may still be committed: {error}") from None
             raise
-        self.client.finished()  # Empties the client's queue of finished commands.
         return command
 
-    def read(
+    async def read(
         self,
         node: int,
         timeout_s: float,
@@ -366,11 +366,23 @@ class Link:
             LinkError: If the collector does not respond.
         """
         reading = self.client.read(node, self.now_ms(), level, query)
-        self.run(lambda: reading.finished, timeout_s)
+        await self.until(lambda: reading.finished, timeout_s)
         return reading
 
-    def query(
+    async def query(
         self, node: int, query: Query[Answer], timeout_s: float, level: int = STALE
     ) -> Answer | None:
         """Return the answer of `node`, or None if it gives none in time. Raises as `read` does."""
-        return self.read(node, timeout_s, level, query).values
+        return (await self.read(node, timeout_s, level, query)).values
+
+    async def query_all(
+        self, nodes: Iterable[int], query: Query[Answer], timeout_s: float
+    ) -> dict[int, Answer | None]:
+        """Ask `nodes` at once. Return {node: its stale answer, or None}. Raises as `read` does."""
+        readings = [self.client.read(node, self.now_ms(), STALE, query) for node in nodes]
+        try:
+            await self.until(lambda: all(reading.finished for reading in readings), timeout_s)
+        finally:
+            for reading in readings:
+                self.client.cancel(reading, self.now_ms())
+        return {reading.node: reading.values for reading in readings}

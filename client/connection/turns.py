@@ -14,14 +14,14 @@ class Pace:
 
     Args:
         now_ms: The link's clock.
-        wait_until: Keeps the link running until its argument returns True.
+        sleep_ms: Keeps the link running for so many ms.
     """
 
     def __init__(
-        self, now_ms: Callable[[], int], wait_until: Callable[[Callable[[], bool]], Awaitable[None]]
+        self, now_ms: Callable[[], int], sleep_ms: Callable[[float], Awaitable[None]]
     ) -> None:
         self.now_ms = now_ms
-        self._wait_until = wait_until
+        self._sleep_ms = sleep_ms
         self._next_ms = float("-inf")
         self._lock = asyncio.Lock()
 
@@ -29,7 +29,7 @@ class Pace:
         """Return when the next call may begin."""
         async with self._lock:
             if self.now_ms() < self._next_ms:
-                await self._wait_until(lambda: self.now_ms() >= self._next_ms)
+                await self._sleep_ms(self._next_ms - self.now_ms())
             self._next_ms = max(self._next_ms, self.now_ms() - _BURST * _INTERVAL_MS) + _INTERVAL_MS
 
 

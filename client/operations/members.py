@@ -19,7 +19,7 @@ MEMBERS_TRIES = 3
 NEIGHBOURS_S = 1  # The leader answers a short read within this time.
 
 
-def all_members(link: Link) -> dict[int, int]:
+async def all_members(link: Link) -> dict[int, int]:
     """Return {id: role} of all nodes. A role is raft.wire.message.VOTER, LEARNER or REMOVED.
 
     Raises:
@@ -27,7 +27,9 @@ def all_members(link: Link) -> dict[int, int]:
     """
     reason = ""
     for _ in range(MEMBERS_TRIES):
-        reading = link.read(link.wait_leader(LEADER_S), MEMBERS_S, query=queries.MEMBERS)
+        reading = await link.read(
+            await link.wait_leader(LEADER_S), MEMBERS_S, query=queries.MEMBERS
+        )
         members = reading.values
         reason = reading.reason
         if members is not None:
@@ -35,61 +37,61 @@ def all_members(link: Link) -> dict[int, int]:
     raise LinkError("the members could not be read: " + reason)
 
 
-def current_members(link: Link) -> dict[int, int]:
+async def current_members(link: Link) -> dict[int, int]:
     """Return {id: role} of the voters and learners. Raises LinkError, like `all_members`."""
-    return {member: role for member, role in all_members(link).items() if role != REMOVED}
+    return {member: role for member, role in (await all_members(link)).items() if role != REMOVED}
 
 
-def known_members(link: Link) -> dict[int, int]:
+async def known_members(link: Link) -> dict[int, int]:
     """Return {id: role} from any node that answers, or {}. This needs no leader."""
-    _, members = read_members(link)
+    _, members = await read_members(link)
     return roles_of(members)
 
 
-def read_members(link: Link) -> tuple[int | None, tuple[Member, ...]]:
+async def read_members(link: Link) -> tuple[int | None, tuple[Member, ...]]:
     """Return (the first node that answers, its list of members), or (None, ())."""
     leader_first = sorted(link.client.nodes, key=lambda node: (node != link.leader(), node))
     for node in leader_first:
-        if members := link.query(node, queries.MEMBERS, MEMBERS_S):
+        if members := await link.query(node, queries.MEMBERS, MEMBERS_S):
             return node, members
     return None, ()
 
 
-def is_diverged(link: Link, node: int) -> bool | None:
+async def is_diverged(link: Link, node: int) -> bool | None:
     """Return whether `node` has failed the corruption check, or None if it does not answer."""
-    return link.query(node, queries.CORRUPTION, MEMBERS_S)
+    return await link.query(node, queries.CORRUPTION, MEMBERS_S)
 
 
-def heard_by_leader(link: Link, nodes: Collection[int]) -> list[int]:
+async def heard_by_leader(link: Link, nodes: Collection[int]) -> list[int]:
     """Return those of `nodes` whose frames reach the leader now, or none without a leader."""
-    return ask_whom_leader_hears(link, nodes) or []
+    return await ask_whom_leader_hears(link, nodes) or []
 
 
-def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | None:
+async def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | None:
     """Return those of `nodes` whose frames reach the leader now, or None if no leader answers."""
     if not nodes:
         return []
     leader = link.leader()
     if not leader:
         return None
-    before = _neighbour_table(link, leader)
-    link.run(lambda: not before or link.now_ms() - before.at_ms >= COMPARED_MS, math.inf)
-    after = _neighbour_table(link, leader)
+    before = await _neighbour_table(link, leader)
+    await link.until(lambda: not before or link.now_ms() - before.at_ms >= COMPARED_MS, math.inf)
+    after = await _neighbour_table(link, leader)
     heard = heard_between(before, after) if before and after else None
     return None if heard is None else [node for node in nodes if node in heard.nodes]
 
 
-def _neighbour_table(link: Link, leader: int) -> NeighbourTable | None:
-    reading = link.read(leader, NEIGHBOURS_S, STALE, queries.NEIGHBOURS)
+async def _neighbour_table(link: Link, leader: int) -> NeighbourTable | None:
+    reading = await link.read(leader, NEIGHBOURS_S, STALE, queries.NEIGHBOURS)
     if reading.values is None or reading.boot is None:
         return None
     return NeighbourTable(leader, reading.boot.epoch, link.now_ms(), reading.values)
 
 
-def explain_silence(link: Link, node: int, advice: str) -> str:
+async def explain_silence(link: Link, node: int, advice: str) -> str:
     """Explain why `node` has not answered. `advice` applies if nothing better is known."""
     label = link.client.label(node)
-    if node == link.distant_leader() or heard_by_leader(link, [node]):
+    if node == link.distant_leader() or await heard_by_leader(link, [node]):
         what = f"{label} reaches the others, but is out of this host's range"
         return f"{what}: connect through a board closer to it"
     if node not in link.client.nodes:  # Otherwise it runs, and its frames arrive.

@@ -9,7 +9,7 @@ from raftnow.client.text.node_names import parse_node
 NAMES_S = 2
 
 
-def with_names[T](link: Link, read: Callable[[Mapping[int, str]], T]) -> T:
+async def with_names[T](link: Link, read: Callable[[Mapping[int, str]], T]) -> T:
     """Parse user input that may contain node names, and return the result.
 
     The parser `read` is called with {node id: name}, and raises ValueError for an unknown name.
@@ -34,14 +34,14 @@ def with_names[T](link: Link, read: Callable[[Mapping[int, str]], T]) -> T:
 
     if can_parse():
         return read(announced_names())
-    link.wait_connected()
-    if link.run(can_parse, NAMES_S):
+    await link.wait_connected()
+    if await link.until(can_parse, NAMES_S):
         return read(announced_names())
     if not link.transport.is_simulated:  # A demo can start a node while all are off.
-        link.wait_node(timeout_s=0)  # Raises LinkError if no node has answered at all.
+        await link.wait_node(timeout_s=0)  # Raises LinkError if no node has answered at all.
     return read(link.client.names)
 
 
-def resolve_node(link: Link, node: str | int) -> int:
+async def resolve_node(link: Link, node: str | int) -> int:
     """Return the id of a node, given by its id or name. Raises as `with_names` does."""
-    return with_names(link, lambda names: parse_node(node, names))
+    return await with_names(link, lambda names: parse_node(node, names))

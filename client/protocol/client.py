@@ -1,9 +1,8 @@
 """The cluster client: observes the nodes, reads from them and submits commands.
 
 Like the core, it is sans-IO: it has no socket and no clock. The inputs are `datagram` (from the
-collector) and `tick` (the time in ms). The outputs are `outgoing` (datagrams to send), `received`
-(overheard frames) and `finished` (commands with a result). `client/connection/link.py`
-adds the socket.
+collector) and `tick` (the time in ms). The outputs are `outgoing` (datagrams to send) and
+`received` (overheard frames). `client/connection/link.py` adds the socket.
 
 A client holds the cluster secret, but it is not a member: it never votes, and no node waits for it.
 It picks a random id from 0xE0 to 0xFE and a random incarnation, and picks a new id if it detects
@@ -181,7 +180,15 @@ class Client:
         self.subscription = Subscription(secret, random_bytes(protocol.NAME_SIZE))
 
         self._request = self._draw_number()
-        self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
+        # Gets each command that has its result. It must not call this client.
+        self.on_finished: Callable[[Command], object] = lambda command: None
+        self._commands = Commands(
+            self.codec,
+            self._send,
+            self._new_request,
+            self._choose_node,
+            lambda command: self.on_finished(command),
+        )
         self._reads = ClientReads(self._send, self._new_request, self.label)
         # Background polls keep the nodes' stores and status up to date.
         self.polls_in_background = True
@@ -254,10 +261,6 @@ class Client:
         frames = self._received
         self._received = []
         return frames
-
-    def finished(self) -> list[Command]:
-        """Drain the commands that have finished since the last call."""
-        return self._commands.finished()
 
     def open_session(self, now_ms: int) -> None:
         """Open the session that the first write would open. Call this repeatedly."""

@@ -67,6 +67,7 @@ class Commands:
         new_request: Returns an unused request number.
         choose_node: `choose_node(command, now_ms)` returns the target of a command that may go to
             any node, or None to wait.
+        on_finished: Gets each command that has its result. It must not call this object.
     """
 
     def __init__(
@@ -75,6 +76,7 @@ class Commands:
         send: Callable[[Message, int], int],
         new_request: Callable[[], int],
         choose_node: Callable[[Command, int], int | None],
+        on_finished: Callable[[Command], object],
     ) -> None:
         self._codec = codec
         self._send = send
@@ -99,13 +101,7 @@ class Commands:
         self._indeterminate: list[Command] = []
         # The highest sequence number of a write that was abandoned in this session, or 0.
         self._abandoned = 0
-        self._finished: list[Command] = []
-
-    def finished(self) -> list[Command]:
-        """Drain the commands that have finished since the last call."""
-        commands = self._finished
-        self._finished = []
-        return commands
+        self._on_finished = on_finished
 
     def start(self, command: Command) -> Command:
         """Begin to track `command`, and return it. It is sent now, unless it has to wait."""
@@ -461,7 +457,7 @@ class Commands:
         command.state = state
         command.elapsed_ms = now_ms - command.started_ms
         del self._pending[command.request]
-        self._finished.append(command)
+        self._on_finished(command)
         if state == STATE_INDETERMINATE and not command.is_admin_request:
             self._indeterminate.append(command)
             # Only the newest WINDOW / 2 indeterminate writes can be retried.

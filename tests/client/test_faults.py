@@ -6,6 +6,7 @@ import random
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.faults import KINDS, Fault, FaultError, FaultInjector, parse
 from tests.rigs.simulated_time.clock import run_python
 from tests.rigs.virtual.cluster import VirtualCluster
@@ -180,22 +181,22 @@ with Link.to(ClusterConfig.load(sys.argv[1])) as link:
 @pytest.mark.needs("virtual boards")
 def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
     with VirtualCluster("faults", 3) as demo, Link.to(demo.cluster) as link:
-        old = link.wait_leader(WAIT_S)
+        old = complete(link.wait_leader(WAIT_S))
         # Another process mutes the leader for 2 s, and exits without ending the fault.
         path = str(demo.boards.directory / "cluster.toml")
         (tmp_path / "gone.py").write_text(DYING_CLIENT)
         environment = os.environ | {"PYTHONPATH": str(tmp_path)}
         done = run_python("gone", path, f"mute {old} for 2 s", env=environment)
         assert done.stdout == f"node {old}: done\n", done.stderr
-        assert link.wait_leader(WAIT_S, other_than=old) != old
+        assert complete(link.wait_leader(WAIT_S, other_than=old)) != old
 
         # The old leader is heard again, and has not restarted.
         old_state = link.client.nodes[old]
         silent_since_ms = old_state.last_seen_ms
-        assert link.run(lambda: old_state.last_seen_ms > silent_since_ms + 1000, WAIT_S)
+        assert complete(link.until(lambda: old_state.last_seen_ms > silent_since_ms + 1000, WAIT_S))
         assert demo.boards.boots(demo.board(old)) == 1
 
         # In contrast, the fault "reboot" does restart it.
         assert "real boards" in output_of("fault", "reboot", old, on=demo, code=1)
         output_of("fault", "--yes", "reboot", old, on=demo)
-        assert link.run(lambda: demo.boards.boots(demo.board(old)) == 2, WAIT_S)
+        assert complete(link.until(lambda: demo.boards.boots(demo.board(old)) == 2, WAIT_S))

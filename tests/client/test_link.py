@@ -13,6 +13,7 @@ import pytest
 from raftnow.client.connection import link as link_module
 from raftnow.client.connection import route, transport
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.connection.transport import _subnet_broadcasts
 from raftnow.client.operations import admin
 from raftnow.client.protocol import requests
@@ -31,13 +32,13 @@ def link(cluster):
 
 
 def test_write_commits_and_reaches_all_stores(link):
-    assert link.wait_leader(timeout_s=5) == 1
-    command = link.propose(4, set_command(2, 34), timeout_s=5)
+    assert complete(link.wait_leader(timeout_s=5)) == 1
+    command = complete(link.propose(4, set_command(2, 34), timeout_s=5))
     assert command.state == requests.DONE
     assert command.log_index == 5
     values = {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0}
     expected = [(command.log_index, values)] * 5
-    assert link.run(lambda: list(stores_read_by(link.client).values()) == expected, 5)
+    assert complete(link.until(lambda: list(stores_read_by(link.client).values()) == expected, 5))
 
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):
@@ -46,15 +47,15 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
         answers = iter([3])
         monkeypatch.setattr(link, "leader", lambda: next(answers, None))
 
-        assert link.wait_leader(timeout_s=0) == 3
+        assert complete(link.wait_leader(timeout_s=0)) == 3
 
 
 @pytest.mark.costly
 def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     cluster.network.delay_ms = 250
 
-    assert link.propose(None, set_command(2, 34), timeout_s=10).state == requests.DONE
-    assert link.read(node=1, timeout_s=5).values["2"] == 34
+    assert complete(link.propose(None, set_command(2, 34), timeout_s=10)).state == requests.DONE
+    assert complete(link.read(node=1, timeout_s=5)).values["2"] == 34
 
 
 @pytest.mark.needs("linux")
@@ -94,23 +95,23 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
 @pytest.mark.parametrize("is_first_write", [True, False])
 def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
     """The write is applied only once, although it was sent to two nodes."""
-    link.wait_leader(timeout_s=5)
+    complete(link.wait_leader(timeout_s=5))
     # An earlier write gives the client a session.
     if not is_first_write:
-        assert link.propose(None, set_command(0, 1), timeout_s=5).state == requests.DONE
+        assert complete(link.propose(None, set_command(0, 1), timeout_s=5)).state == requests.DONE
 
     cluster.kill(1)
     began_ms = link.now_ms()
-    command = link.propose(None, add_command(2, 34), timeout_s=10)
+    command = complete(link.propose(None, add_command(2, 34), timeout_s=10))
     took_ms = link.now_ms() - began_ms
     assert command.state == requests.DONE, (command.text, took_ms)
     assert took_ms < 1000, (command.text, took_ms)
-    assert link.read(node=2, timeout_s=5).values["2"] == 34
+    assert complete(link.read(node=2, timeout_s=5)).values["2"] == 34
 
 
 def test_failed_compare_and_set_is_rejected(link):
     # The command expects key 2 to hold 9, but the key holds 0.
-    command = link.propose(1, cas_command(2, 9, 1), timeout_s=5)
+    command = complete(link.propose(1, cas_command(2, 9, 1), timeout_s=5))
 
     assert command.state == requests.STATE_REJECTED
     assert "compare-and-set failed" in command.text
@@ -118,8 +119,8 @@ def test_failed_compare_and_set_is_rejected(link):
 
 def test_a_node_that_does_not_exist_is_named(link):
     for ask in (
-        lambda: admin.request(link, ADMIN_REMOVE, 9, 5),
-        lambda: admin.transfer(link, 9, 5),
+        lambda: complete(admin.request(link, ADMIN_REMOVE, 9, 5)),
+        lambda: complete(admin.transfer(link, 9, 5)),
     ):
         with pytest.raises(LinkError, match="there is no node 9 here, only 1, 2, 3, 4, 5"):
             ask()
@@ -134,7 +135,7 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
 
         with Link(*placeholder.getsockname(), "test", b"x" * 32) as link:
             with pytest.raises(LinkError, match="nothing is listening"):
-                link.wait_leader(WAIT_S)
+                complete(link.wait_leader(WAIT_S))
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", ""], ids=["known", "searched"])
@@ -152,7 +153,7 @@ def test_send_that_this_host_refuses_is_not_blamed_on_the_collector(
         monkeypatch.setattr(socket.socket, method, Mock(side_effect=OSError(number, "refused")))
 
     with Link(host, 5310, "test", b"x" * 32) as link, pytest.raises(LinkError) as raised:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
 
     is_blamed_on_this_host = "this computer cannot send" in str(raised.value)
     assert is_blamed_on_this_host == (name != "EHOSTDOWN")
@@ -166,7 +167,7 @@ def test_silent_collector_is_reported(cluster, link, monkeypatch):
     cluster.network.is_down = True
 
     with pytest.raises(LinkError, match="no answer from the collector"):
-        link.wait_leader(timeout_s=2)
+        complete(link.wait_leader(timeout_s=2))
 
 
 def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link, monkeypatch):
@@ -177,13 +178,13 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
         # goes down, so the response is lost.
         cluster.network.is_down = is_forward(datagram)
 
-    assert link.propose(None, set_command(0, 1), timeout_s=5).state == requests.DONE
+    assert complete(link.propose(None, set_command(0, 1), timeout_s=5)).state == requests.DONE
 
     cluster.network.loses = go_down_after_a_forward
     with pytest.raises(
         LinkError, match="^the change may still be committed: no answer from the collector"
     ):
-        link.propose(None, add_command(2, 34), timeout_s=5)
+        complete(link.propose(None, add_command(2, 34), timeout_s=5))
 
 
 @pytest.mark.costly
@@ -195,11 +196,13 @@ def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, 
         cluster.sleep(1.3)
         link.poll()
         assert link.diagnostics.explain() == ""
-        link.wait_leader(timeout_s=5)
+        complete(link.wait_leader(timeout_s=5))
 
     # A collector that is really silent is still reported.
     cluster.network.is_down = True
-    assert link.run(lambda: "no answer from the collector" in link.diagnostics.explain(), 3)
+    assert complete(
+        link.until(lambda: "no answer from the collector" in link.diagnostics.explain(), 3)
+    )
 
 
 def test_collector_at_5_ghz_is_told_to_change_its_band(link):
@@ -215,7 +218,7 @@ def test_no_diagnosis_during_startup(link):
         diagnoses.add(link.diagnostics.explain())
         return link.leader() is not None
 
-    link.run(record_diagnosis_and_check_leader, 5)
+    complete(link.until(record_diagnosis_and_check_leader, 5))
     assert diagnoses == {""}
 
 
@@ -248,11 +251,11 @@ def test_noise_does_not_hide_the_leader(cluster, link):
                 other_socket.sendto(b"noise", link.transport._socket.getsockname())
             return link.leader() == 1
 
-        assert link.run(send_noise_and_check_leader, 5)
+        assert complete(link.until(send_noise_and_check_leader, 5))
 
 
 def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
-    link.wait_leader(timeout_s=5)
+    complete(link.wait_leader(timeout_s=5))
     before_ms = link.now_ms()
     # Frames queue up while the host pauses for 600 ms. The client's own frames have no `mac`.
     cluster.sleep(0.6)
@@ -287,7 +290,7 @@ def test_collector_is_searched_for_on_every_interface(monkeypatch, simulated_tim
         Link("", 9, "test", bytes(16)) as link,
         pytest.raises(LinkError, match="set collector_address"),
     ):
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
 
     assert asked == {*transport.NEAR, "192.168.1.255"}
 
@@ -306,6 +309,6 @@ def test_link_uses_the_ipv4_address_of_a_name_that_also_has_an_ipv6_address(monk
         collector.settimeout(WAIT_S)
         _, port = collector.getsockname()
         with Link("localhost", port, "test", bytes(16)) as link:
-            link.wait(0.01)
+            complete(link.sleep(0.01))
 
             assert collector.recv(1500)

@@ -5,6 +5,7 @@ import os
 import pytest
 
 from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol.subscription import Subscription
 from raftnow.collector import protocol
 from raftnow.collector.bridge import Collector
@@ -47,13 +48,15 @@ def link_to(demo, port, host="127.0.0.1"):
 
 
 def write(link, value):
-    command = link.propose(link.wait_leader(WAIT_S), set_command(0, value), WAIT_S)
+    command = complete(
+        link.propose(complete(link.wait_leader(WAIT_S)), set_command(0, value), WAIT_S)
+    )
     assert command.state == "committed", command.text
 
 
 def test_a_collector_is_found_without_an_address(demo, link):
     with link_to(demo, demo.cluster.collector_port, host="") as discovering:
-        assert discovering.wait_leader(WAIT_S)
+        assert complete(discovering.wait_leader(WAIT_S))
         assert discovering.transport.host == "127.0.0.1"
         write(discovering, 5)
 
@@ -82,7 +85,9 @@ def test_nodes_follow_a_collector_whose_router_changes_channel(demo, link):
         )
         write(routed, 2)
     # The collector behind `link` runs its own access point, so it is free to follow the nodes.
-    assert link.run(lambda: link.client.subscription.channel == 6 and link.leader(), WAIT_S)
+    assert complete(
+        link.until(lambda: link.client.subscription.channel == 6 and link.leader(), WAIT_S)
+    )
     demo.boards.kill("routed")
 
 

@@ -11,6 +11,7 @@ from serial.tools.list_ports_common import ListPortInfo
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.build import modules
@@ -111,7 +112,7 @@ def usb_testbed(count: int, folder: Path, **settings: object) -> Iterator[UsbTes
 def timed_write(link: Link, value: int) -> float:
     """Commit a write, and return how many seconds that took."""
     began_s = time.monotonic()
-    command = link.propose(None, set_command("key", value), WAIT_S)
+    command = complete(link.propose(None, set_command("key", value), WAIT_S))
     assert command.state == DONE, command.text
     return time.monotonic() - began_s
 

@@ -95,7 +95,7 @@ class Change(NamedTuple):
         return isinstance(self.value, Expiring) and code in (MISMATCH, NOT_OWNER)
 
 
-def take(link: Link, cluster: ClusterConfig, stale: bool = False) -> Backup:
+async def take(link: Link, cluster: ClusterConfig, stale: bool = False) -> Backup:
     """Return a backup of `cluster` that includes every write acknowledged before the call.
 
     A `stale` backup needs no leader, but may lack such writes. It has the newest reachable copy.
@@ -105,23 +105,23 @@ def take(link: Link, cluster: ClusterConfig, stale: bool = False) -> Backup:
         UserError: The store could not be read.
     """
     if stale:
-        return newest(take_from_each(link, cluster).values())
-    return _backup_of(cluster, _read_current_copy(link))
+        return newest((await take_from_each(link, cluster)).values())
+    return _backup_of(cluster, await _read_current_copy(link))
 
 
-def take_from_each(link: Link, cluster: ClusterConfig) -> dict[int, Backup]:
+async def take_from_each(link: Link, cluster: ClusterConfig) -> dict[int, Backup]:
     """Return {node id: a stale backup} for the nodes that send an intact copy of the store."""
-    link.wait_node(READ_S)
-    link.run(lambda: link.listed_nodes <= link.client.nodes.keys(), CALL_S)
-    copies = {node: take_from(link, cluster, node) for node in sorted(link.client.nodes)}
+    await link.wait_node(READ_S)
+    await link.until(lambda: link.listed_nodes <= link.client.nodes.keys(), CALL_S)
+    copies = {node: await take_from(link, cluster, node) for node in sorted(link.client.nodes)}
     return {node: copy for node, copy in copies.items() if copy}
 
 
-def take_from(link: Link, cluster: ClusterConfig, node: int) -> Backup | None:
+async def take_from(link: Link, cluster: ClusterConfig, node: int) -> Backup | None:
     """Return a stale backup of the copy on `node`, or None if it has sent no intact one."""
-    if is_diverged(link, node) is not False:
+    if await is_diverged(link, node) is not False:
         return None
-    reading = link.read(node, READ_S, STALE)
+    reading = await link.read(node, READ_S, STALE)
     # A node that waits to be admitted has applied nothing.
     has_copy = reading.values is not None and reading.applied_index
     return _backup_of(cluster, reading) if has_copy else None
@@ -239,33 +239,33 @@ def _from_json(value: object) -> Value:
     return value
 
 
-def read(link: Link) -> Values:
+async def read(link: Link) -> Values:
     """Read the current store, and return its `values_of`.
 
     Raises:
         LinkError: The cluster is unreachable or has no leader.
         UserError: All READS attempts failed.
     """
-    return values_of(read_store(link))
+    return values_of(await read_store(link))
 
 
-def read_store(link: Link) -> KeyValueStore:
+async def read_store(link: Link) -> KeyValueStore:
     """Return the whole current store. Raises as `read` does."""
-    return _store_in(_read_current_copy(link))
+    return _store_in(await _read_current_copy(link))
 
 
 def _store_in(reading: ReadRequest[object]) -> KeyValueStore:
     return store_of(reading.mirror.snapshot())
 
 
-def _read_current_copy(link: Link) -> ReadRequest[object]:
+async def _read_current_copy(link: Link) -> ReadRequest[object]:
     """Read the store linearizably. Raise UserError after READS failed attempts."""
     why = ""
     for attempt in range(READS):
-        if not link.run(link.node_for_reads, READ_S):
+        if not await link.until(link.node_for_reads, READ_S):
             raise LinkError(link.diagnostics.no_leader_text(READ_S))
-        node = link.node_for_reads(attempt) or link.wait_leader(READ_S)
-        reading = link.read(node, READ_S)
+        node = link.node_for_reads(attempt) or await link.wait_leader(READ_S)
+        reading = await link.read(node, READ_S)
         if reading.values is not None:
             return reading
         why = reading.reason
@@ -286,14 +286,14 @@ def values_of(store: KeyValueStore) -> Values:
     return values
 
 
-def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[Change]:
+async def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[Change]:
     """Try a restore of `wanted` on a copy of the store, and return its changes.
 
     Raises:
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or the cluster would reject a change.
     """
-    current = read_store(link)
+    current = await read_store(link)
     ephemeral_keys = wanted.keys() & ephemeral_owners(current).keys()
     if permanent_keys := [key for key in ephemeral_keys if not isinstance(wanted[key], Expiring)]:
         key = min(permanent_keys)
@@ -363,12 +363,12 @@ def changes(current: Values, wanted: Values) -> list[Change]:
     return deletions + [change for _, change in writes]
 
 
-def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> None:
+async def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> None:
     """Write what differs between the store and `wanted`. Raises as `read` and `apply` do."""
-    apply(link, changes(read(link), wanted), on_progress)
+    await apply(link, changes(await read(link), wanted), on_progress)
 
 
-def apply(link: Link, todo: list[Change], on_progress: Callable[[], object]) -> None:
+async def apply(link: Link, todo: list[Change], on_progress: Callable[[], object]) -> None:
     """Commit each change once, in order. What an app writes afterwards is kept.
 
     Args:
@@ -383,7 +383,7 @@ def apply(link: Link, todo: list[Change], on_progress: Callable[[], object]) -> 
     for batch in _batches(todo):
         change, *others = batch
         command = update_command(_values_in(batch)) if others else change.command()
-        write = _write(link, change, command) if command else None
+        write = await _write(link, change, command) if command else None
         if write and write.state != DONE and not change.yields_to(write.code):
             more = f" and {len(others)} more" if others else ""
             raise UserError(f"the restore has stopped at {change.description}{more} ({write.text})")
@@ -410,17 +410,17 @@ def _batches(todo: list[Change]) -> Iterator[list[Change]]:
         yield batch
 
 
-def _write(link: Link, change: Change, command: bytes) -> Command:
+async def _write(link: Link, change: Change, command: bytes) -> Command:
     """Try up to WRITES times to commit the `command` of `change`, which is applied at most once."""
-    write = link.propose(None, command, WRITE_S)  # The link chooses the node.
+    write = await link.propose(None, command, WRITE_S)  # The link chooses the node.
     for _ in range(WRITES - 1):
         if write.state == DONE or change.yields_to(write.code):
             break
-        link.wait(RETRY_S)
+        await link.sleep(RETRY_S)
         if write.state == STATE_REJECTED:
-            write = link.propose(None, command, WRITE_S)
+            write = await link.propose(None, command, WRITE_S)
         elif write.state == STATE_INDETERMINATE:
             # Unlike a new write, a retry has no effect if the first attempt was committed.
             link.client.retry(write, None, link.now_ms())
-            link.wait_result(write, WRITE_S)
+            await link.wait_result(write, WRITE_S)
     return write

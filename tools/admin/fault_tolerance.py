@@ -18,25 +18,25 @@ Pair = tuple[int, int]  # two node ids, the lower one first
 _Counts = dict[int, dict[int, int]]  # {receiver: {sender: frames received directly}}
 
 
-def pairs_out_of_range(link: Link, voters: list[int]) -> list[Pair]:
+async def pairs_out_of_range(link: Link, voters: list[int]) -> list[Pair]:
     """Return the pairs of `voters` without a direct link that both ends report."""
     unconfirmed = list(combinations(sorted(voters), 2))
-    before = _frames_received(link, voters)
+    before = await _frames_received(link, voters)
     for _ in range(_ROUNDS):
         if not unconfirmed:
             break
-        link.wait(_ROUND_S)
-        after = _frames_received(link, voters)
+        await link.sleep(_ROUND_S)
+        after = await _frames_received(link, voters)
         before = after | before  # A voter's first answer may have been lost.
         unconfirmed = [pair for pair in unconfirmed if not _is_linked(pair, before, after)]
     return unconfirmed
 
 
-def _frames_received(link: Link, nodes: Collection[int]) -> _Counts:
+async def _frames_received(link: Link, nodes: Collection[int]) -> _Counts:
     """Return the counts of the `nodes` that answer."""
     counts = {}
     for node in nodes:
-        neighbours = link.query(node, queries.NEIGHBOURS, _READ_S)
+        neighbours = await link.query(node, queries.NEIGHBOURS, _READ_S)
         if neighbours is not None:
             counts[node] = {sender: each.received for sender, each in neighbours.items()}
     return counts

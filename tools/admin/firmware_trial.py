@@ -4,6 +4,7 @@ import contextlib
 from collections.abc import Callable
 
 from raftnow.client.connection.link import LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import BoardError
 from raftnow.client.operations.slots import SILENT_S, Content, Refused, RemoteSlots, Silent
 from raftnow.client.protocol import queries
@@ -212,12 +213,12 @@ class Trial:
         reading = link.client.read(self._slots.node, link.now_ms(), level, query)
         # The link may go through the very node that restarts.
         with contextlib.suppress(LinkError):
-            link.run(lambda: reading.finished, _READ_S)
+            complete(link.until(lambda: reading.finished, _READ_S))
         link.client.cancel(reading, link.now_ms())
         return reading
 
     def _pause(self) -> None:
         try:
-            self._link.wait(_PAUSE_S)
+            complete(self._link.sleep(_PAUSE_S))
         except LinkError:
             self._link.transport.wait_readable(_PAUSE_S)

@@ -128,7 +128,7 @@ class HealthProbe:
         has_failed = any(each.failure and not each.is_optional for each in self.results.values())
         return self._may_give_up and self.slow_link is not None and has_failed
 
-    def call(self, nodes: Iterable[int]) -> None:
+    async def call(self, nodes: Iterable[int]) -> None:
         """Probe `nodes` repeatedly, until each has passed or timed out."""
         began_s = self._link.monotonic_s()
         pending = list(nodes)
@@ -136,8 +136,8 @@ class HealthProbe:
             waited_s = self._link.monotonic_s() - began_s
             resets = self._link.transport.usb_resets
             # A node without a leader answers only the stale read, which returns its app error.
-            answers = self._read(pending, queries.APP_STATUS, STALE)
-            quorum_reads = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
+            answers = await self._read(pending, queries.APP_STATUS, STALE)
+            quorum_reads = await self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
                 result = self.results[node]
                 was_reset = self._link.transport.usb_resets.get(node) not in (None, result.reset_ms)
@@ -147,9 +147,9 @@ class HealthProbe:
             pending = [node for node in pending if self.results[node].failure]
             if not any(self._may_recover(node, waited_s) for node in pending):
                 return
-            self._link.wait(_PAUSE_S)
+            await self._link.sleep(_PAUSE_S)
 
-    def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
+    async def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
         """Query the nodes that have answered a read of this `level`. A timeout fails the probe."""
         if self.has_given_up:
             return {}
@@ -160,8 +160,8 @@ class HealthProbe:
         ]
         if level == LINEARIZABLE:
             nodes = [node for node in nodes if self.results[node].quorum_read]
-        answers = self._read(nodes, query, level)
-        answers |= self._read([node for node in nodes if node not in answers], query, level)
+        answers = await self._read(nodes, query, level)
+        answers |= await self._read([node for node in nodes if node not in answers], query, level)
         for node in nodes:
             self.results[node].has_missed_query |= node not in answers
         return {node: reading.values for node, reading in answers.items()}
@@ -186,7 +186,7 @@ class HealthProbe:
             RUN_S if result.failure == ProbeFailure.APP_NOT_RUNNING else 0
         )
 
-    def _read(
+    async def _read(
         self, nodes: Iterable[int], query: Query[Answer], level: int
     ) -> dict[int, ReadRequest[Answer]]:
         link = self._link
@@ -197,9 +197,9 @@ class HealthProbe:
             on_cable.add(link.transport.usb_node_with_leader())
             return all(each.finished or not self._is_awaited(each.node) for each in readings)
 
-        link.run(is_over, _LOCAL_READ_S)
+        await link.until(is_over, _LOCAL_READ_S)
         late = [each.node for each in readings if level == STALE and not each.finished]
-        link.run(is_over, _READ_S - _LOCAL_READ_S)
+        await link.until(is_over, _READ_S - _LOCAL_READ_S)
         for reading in readings:
             if reading.node in late and on_cable == {reading.node}:
                 self.slow_link = reading.node

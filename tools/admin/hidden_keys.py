@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.text.advice import command_line
 from raftnow.firmware.home_assistant.entries import entry_of
@@ -29,7 +30,7 @@ def has_no_entry(cluster: ClusterConfig) -> bool:
 def read_keys(link: Link) -> list[str] | None:
     """Return the keys of the store, or None if it cannot be read."""
     with contextlib.suppress(UserError):
-        return [key for key, _ in backup.read_store(link).items()]
+        return [key for key, _ in complete(backup.read_store(link)).items()]
 
 
 def entries_in(settings: Mapping[str, Any]) -> Entries | None:

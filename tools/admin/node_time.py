@@ -34,7 +34,7 @@ class UnknownTime(TypedDict):
     is_needed: bool  # An app has asked for it.
 
 
-def ask(link: Link, nodes: Iterable[int]) -> NodeTime | bool | None:
+async def ask(link: Link, nodes: Iterable[int]) -> NodeTime | bool | None:
     """Ask all `nodes` at once, and return the first time that arrives.
 
     If none of them has the time, return whether an app needs it. If none answers, return None.
@@ -44,7 +44,9 @@ def ask(link: Link, nodes: Iterable[int]) -> NodeTime | bool | None:
     def first_time() -> NodeTime | None:
         return next((each.values for each in readings if isinstance(each.values, NodeTime)), None)
 
-    link.run(lambda: first_time() or all(reading.finished for reading in readings), ANSWER_S)
+    await link.until(
+        lambda: first_time() or all(reading.finished for reading in readings), ANSWER_S
+    )
     answers = [reading.values for reading in readings if reading.state == DONE]
     if not answers:
         return None

@@ -7,6 +7,7 @@ from typing import NamedTuple, TypedDict
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.members import current_members
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.client import ReceivedFrame
@@ -89,12 +90,12 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
             relays[received.message.src] = received.message.via
 
     with Link.to(cluster, on_frame) as link:
-        members = current_members(link)
+        members = complete(current_members(link))
         nodes = list(members)
         offline_allowed = may_be_offline(link, members)
         used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
-        links, unreachable, distant = measure_links(link, nodes, seconds)
+        links, unreachable, distant = complete(measure_links(link, nodes, seconds))
         missing = [node for node in unreachable if node not in offline_allowed]
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         channel = link.client.subscription.channel
@@ -127,12 +128,12 @@ def _isolation_advice(links: list[Quality], answering: set[int], names: Names) -
         yield f"{_labeller(names)(node)} has no link with the reachable nodes: move it closer"
 
 
-def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
+async def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
     """Measure the links between `nodes` for `seconds`."""
     # The differences between two readings of a node's frame counters give the loss rates.
-    tables_before = {node: _read_neighbours(link, node) for node in nodes}
-    _keep_counting(link, nodes, seconds)
-    tables_after = {node: _read_neighbours(link, node) for node in nodes}
+    tables_before = {node: await _read_neighbours(link, node) for node in nodes}
+    await _keep_counting(link, nodes, seconds)
+    tables_after = {node: await _read_neighbours(link, node) for node in nodes}
 
     # A follower misses a frame whenever it looks for a collector on another channel.
     expected_misses = math.ceil(1000 * seconds / SCAN_MS)
@@ -148,13 +149,13 @@ def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
     return Measurement(links, unreachable, distant)
 
 
-def _keep_counting(link: Link, nodes: list[int], seconds: float) -> None:
+async def _keep_counting(link: Link, nodes: list[int], seconds: float) -> None:
     """Wait for `seconds`. Keep querying the nodes, or they stop counting frames."""
     rounds = math.ceil(seconds / (neighbours.LISTEN_MS / 1000 / 2))
     for number in range(rounds):
         for node in nodes if number else ():
             link.client.read(node, link.now_ms(), STALE, queries.NEIGHBOURS)
-        link.wait(seconds / rounds)
+        await link.sleep(seconds / rounds)
 
 
 def _labeller(names: Names) -> Callable[[int], str]:
@@ -162,9 +163,9 @@ def _labeller(names: Names) -> Callable[[int], str]:
     return lambda node: node_label(node, dict(names).get(node))
 
 
-def _read_neighbours(link: Link, node: int) -> Neighbours | None:
+async def _read_neighbours(link: Link, node: int) -> Neighbours | None:
     """Return the neighbour table of `node`, or None if the node does not answer."""
-    return link.query(node, queries.NEIGHBOURS, READ_S)
+    return await link.query(node, queries.NEIGHBOURS, READ_S)
 
 
 def _link_qualities(

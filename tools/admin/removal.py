@@ -5,6 +5,7 @@ from os import PathLike
 
 from raftnow.client.config.cluster_config import ClusterConfig, editing
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import all_members, current_members
@@ -67,7 +68,7 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
     confirm(question)
 
     with Link.to(cluster) as link:
-        remove_member(link, node_id, may_rejoin=has_successor)
+        complete(remove_member(link, node_id, may_rejoin=has_successor))
     if has_successor:
         return f"the old board is removed, and the new one can join as {label}"
 
@@ -76,7 +77,7 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
     return f"{label} is removed. If its board was stolen, run {command_line('cluster rebuild')}"
 
 
-def remove_member(link: Link, node_id: int, may_rejoin: bool = False) -> None:
+async def remove_member(link: Link, node_id: int, may_rejoin: bool = False) -> None:
     """Remove a node from the configuration if it is a member, and wait until it no longer votes.
 
     `may_rejoin` says that a running board has this id, and can be a learner again at once.
@@ -84,12 +85,12 @@ def remove_member(link: Link, node_id: int, may_rejoin: bool = False) -> None:
     Raises:
         LinkError: There is no leader, or the other voters cannot do without the node.
     """
-    if node_id in current_members(link):
-        admin.request(link, ADMIN_REMOVE, node_id, _REMOVE_S)
-    if not link.run(lambda: all_members(link).get(node_id) != VOTER, _REMOVE_S):
+    if node_id in await current_members(link):
+        await admin.request(link, ADMIN_REMOVE, node_id, _REMOVE_S)
+    if not await link.until(lambda: complete(all_members(link)).get(node_id) != VOTER, _REMOVE_S):
         raise LinkError(f"node {node_id} is still a voter")
     # A leader may fail after it has accepted the request.
-    if not may_rejoin and node_id in current_members(link):
+    if not may_rejoin and node_id in await current_members(link):
         raise LinkError(f"node {node_id} is still a member: try again")
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from raftnow.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.client.config.time_of_day import NodeTime
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import known_members
@@ -39,10 +40,10 @@ class SavedTime:
         if self.offset_s is None:
             return
         try:
-            link.wait_node(_BOOT_S)
+            complete(link.wait_node(_BOOT_S))
             # A battery node may be asleep again before it has passed its time on.
             if _ask_nodes(link, ignored=link.config.non_voters if link.config else ()) is None:
-                admin.set_time(link, _BOOT_S, self.offset_s + link.now_ms() / 1000)
+                complete(admin.set_time(link, _BOOT_S, self.offset_s + link.now_ms() / 1000))
         except LinkError as error:
             raise LinkError(f"{not_kept()} ({in_brief(str(error))})") from None
 
@@ -99,17 +100,17 @@ def may_run(cluster: ClusterConfig) -> bool:
 
 def _ask_nodes(link: Link, ignored: Collection[int] = ()) -> float | None:
     """Return the Unix time of any node, or None if none knows it. Raises LinkError."""
-    link.wait_connected()
+    complete(link.wait_connected())
     # One answer is not enough: a node that has just booted lacks the time for a few seconds.
     asked = link.listed_nodes | link.client.nodes.keys()
-    answer = node_time.ask(link, sorted(asked.difference(ignored)))
+    answer = complete(node_time.ask(link, sorted(asked.difference(ignored))))
     if answer is None:
         raise LinkError("no node answers")
     if not isinstance(answer, NodeTime):
         # The cluster file may be an old copy, which lacks the only node that knows the time.
-        members = {node for node, role in known_members(link).items() if role != REMOVED}
+        members = {node for node, role in complete(known_members(link)).items() if role != REMOVED}
         with contextlib.suppress(LinkError):
-            answer = node_time.ask(link, sorted(members.difference(asked, ignored)))
+            answer = complete(node_time.ask(link, sorted(members.difference(asked, ignored))))
     return answer.unix_s if isinstance(answer, NodeTime) else None
 
 

@@ -88,12 +88,14 @@ class GatewayOutcome(NamedTuple):
     is_confirmed: bool  # Two reports in a row have shown it active.
 
 
-def read_reports(link: Link, nodes: Iterable[int], timeout_s: float) -> dict[int, SettingsStatus]:
+async def read_reports(
+    link: Link, nodes: Iterable[int], timeout_s: float
+) -> dict[int, SettingsStatus]:
     """Return {id: SettingsStatus} of those `nodes` that answer in time."""
     readings = [
         link.client.read(node, link.now_ms(), STALE, queries.SETTINGS_STATUS) for node in nodes
     ]
-    link.run(lambda: all(reading.finished for reading in readings), timeout_s)
+    await link.until(lambda: all(reading.finished for reading in readings), timeout_s)
     reports = {reading.node: reading.values for reading in readings}
     return {node: report for node, report in reports.items() if report}
 
@@ -130,14 +132,14 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
     return findings
 
 
-def plan(link: Link, cluster: ClusterConfig) -> Plan:
+async def plan(link: Link, cluster: ClusterConfig) -> Plan:
     """Compare the settings of all nodes that answer with the cluster file.
 
     Raises:
         UserError: The cluster is unreachable, or the file is not fit for a push.
     """
     try:
-        members = current_members(link)
+        members = await current_members(link)
     except LinkError as error:
         advice = "A new secret or cluster name cannot be pushed: it needs USB"
         if cluster.restore_from:
@@ -145,7 +147,7 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
             advice = f"A rebuild has not restored the store yet: run {command} again"
         raise LinkError(followed_by(error, advice))
 
-    push_plan = Plan(members, read_reports(link, members, ANSWER_S))
+    push_plan = Plan(members, await read_reports(link, members, ANSWER_S))
     if text := cluster.missing_nodes_text(push_plan.reports):
         raise UserError(
             f"{text}: use the file with which that node was flashed. If no file has all nodes, move"
@@ -161,11 +163,11 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
         raise UserError("no node could vote: remove vote = false from the sections of some boards")
 
     for node in push_plan.reports:
-        _add_differences(push_plan, link, cluster, node)
+        await _add_differences(push_plan, link, cluster, node)
     return push_plan
 
 
-def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: int) -> None:
+async def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: int) -> None:
     """Add to `push_plan` how one node differs from the cluster file."""
     report = push_plan.reports[node]
     config = cluster.node_config(node)
@@ -179,7 +181,7 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
         return
 
     new = flatten(comparable(dict(config)))
-    values = read_values(link, cluster, node) or {}
+    values = await read_values(link, cluster, node) or {}
     before, after = entries_in(values), entries_in(config)
     if before is not None and after is not None:
         push_plan.entries.append((before, after))
@@ -244,16 +246,16 @@ def _is_outdated(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> 
     return any(report.revision > cluster.revision for report in reports.values())
 
 
-def read_values(link: Link, cluster: ClusterConfig, node: int) -> NodeSettings | None:
+async def read_values(link: Link, cluster: ClusterConfig, node: int) -> NodeSettings | None:
     """Return a node's `comparable` settings, or None if it cannot report them."""
-    sealed = link.query(node, queries.SETTINGS_VALUES, ANSWER_S)
+    sealed = await link.query(node, queries.SETTINGS_VALUES, ANSWER_S)
     try:
         return unseal(cluster.secret, sealed or b"")
     except ValueError:
         return None
 
 
-def push(
+async def push(
     link: Link, cluster: ClusterConfig, push_plan: Plan, on_progress: Callable[[str], object]
 ) -> Outcome:
     """Send the file's settings to all nodes. Wait until the push succeeds or is rolled back.
@@ -275,33 +277,33 @@ def push(
 
     packed = packing.PackedApp("settings", bundle, number_of(hashlib.sha256(bundle).digest()))
     on_progress(f"sending the settings to {len(push_plan.members)} nodes")
-    _activate(link, packed, push_plan)
+    await _activate(link, packed, push_plan)
     try:
-        return _follow_rollout(link, cluster, push_plan, packed.number, on_progress)
+        return await _follow_rollout(link, cluster, push_plan, packed.number, on_progress)
     except LinkError as error:
         advice = f"The nodes continue on their own: see {command_line('status')}"
         raise LinkError(followed_by(error, advice))
 
 
-def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
+async def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
     """Send the bundle, and wait until the switch to it is committed.
 
     The leader may fail after accepting the request, so the nodes are asked whether it took effect.
     """
     for _ in range(TRIES):
-        send(link, packed, push_plan.members, "the settings")
+        await send(link, packed, push_plan.members, "the settings")
         try:
-            admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
+            await admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:
             continue  # Send the settings again, because a new leader may have missed the transfer.
-        if _is_committed(link, packed.number, push_plan):
+        if await _is_committed(link, packed.number, push_plan):
             return
     raise UserError(
         f"no leader has confirmed the settings: see {command_line('status')}, and try again"
     )
 
 
-def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
+async def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     """Poll the nodes a few times, and return True once the switch to new settings is committed.
 
     `number` identifies these settings. It appears in a node's `desired` or `trial` only after the
@@ -309,15 +311,15 @@ def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     """
     for _ in range(TRIES):
         # Ask only the nodes that answered before the push: the keys of `push_plan.reports`.
-        reports = read_reports(link, push_plan.reports, POLL_S).values()
+        reports = (await read_reports(link, push_plan.reports, POLL_S)).values()
         # A node negates `trial` if the settings have failed on it.
         if any(number in (report.desired, abs(report.trial)) for report in reports):
             return True
-        link.wait(POLL_S)
+        await link.sleep(POLL_S)
     return False
 
 
-def _follow_rollout(
+async def _follow_rollout(
     link: Link,
     cluster: ClusterConfig,
     push_plan: Plan,
@@ -341,9 +343,9 @@ def _follow_rollout(
     last_progress_ms = link.now_ms()
     has_settled = False
     while not has_settled and link.now_ms() - last_progress_ms < 1000 * STALLED_S:
-        answers = read_reports(link, push_plan.members, POLL_S)
+        answers = await read_reports(link, push_plan.members, POLL_S)
         reports |= answers
-        if leader_report := _leaders_report(link):
+        if leader_report := await _leaders_report(link):
             if leader_report.desired != desired:
                 on_progress("the cluster abandons these settings")
             if leader_report.turn not in (NOBODY, turn):
@@ -363,7 +365,7 @@ def _follow_rollout(
             desired = leader_report.desired
             turn = leader_report.turn
             has_settled = turn == NOBODY and _have_settled(answers, voters, desired)
-        link.wait(POLL_S / 4)
+        await link.sleep(POLL_S / 4)
 
     # A node negates `trial` if the settings have failed on it.
     failed = [node for node, report in reports.items() if report.trial == -number]
@@ -384,11 +386,11 @@ def _have_settled(answers: dict[int, SettingsStatus], voters: set[int], desired:
     return are_voters_back and not _pending_nodes(not_failed, answers, desired)
 
 
-def _leaders_report(link: Link) -> SettingsStatus | None:
+async def _leaders_report(link: Link) -> SettingsStatus | None:
     node = link.node_for_reads()  # The restarts may move the leadership out of this host's range.
     if not node:
         return None
-    return link.query(node, queries.SETTINGS_STATUS, POLL_S, LINEARIZABLE)
+    return await link.query(node, queries.SETTINGS_STATUS, POLL_S, LINEARIZABLE)
 
 
 def _has_failed(report: SettingsStatus, number: int) -> bool:
@@ -411,14 +413,14 @@ def _pending_nodes(
     return [node for node in nodes if node not in done]
 
 
-def await_gateway(link: Link, cluster: ClusterConfig) -> GatewayOutcome:
+async def await_gateway(link: Link, cluster: ClusterConfig) -> GatewayOutcome:
     """Wait at most GATEWAY_S for an active gateway."""
     end_ms = link.now_ms() + 1000 * GATEWAY_S
     last = None
     while link.now_ms() < end_ms:
         reply = None
         if leader := link.leader():
-            reply = link.query(leader, home_assistant.GATEWAY_STATUS, POLL_S)
+            reply = await link.query(leader, home_assistant.GATEWAY_STATUS, POLL_S)
         if state := home_assistant.describe(cluster, reply):
             # `message` describes a problem, and `since_s` is how long the gateway has been active.
             # One problem-free report is not enough, because it may date from before the restart.
@@ -427,5 +429,5 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> GatewayOutcome:
                 if (state["since_s"] or 0) > (last["since_s"] or 0):
                     return GatewayOutcome(state, is_confirmed=True)
             last = state
-        link.wait(POLL_S)
+        await link.sleep(POLL_S)
     return GatewayOutcome(last, is_confirmed=False)

@@ -14,7 +14,9 @@ PUSH_S = 120
 _ANSWER_S = 10
 
 
-def send(link: Link, app: PackedApp, members: Mapping[int, int], what: str = "the app") -> Push:
+async def send(
+    link: Link, app: PackedApp, members: Mapping[int, int], what: str = "the app"
+) -> Push:
     """Send `app` to `members`, {id: role}, without activating it.
 
     `what` names the thing being sent, for use in error messages.
@@ -27,7 +29,7 @@ def send(link: Link, app: PackedApp, members: Mapping[int, int], what: str = "th
     """
     learners = [node for node, role in members.items() if role == LEARNER]
     transfer = Push(link.client, app.number, app.bundle, list(members), what, learners)
-    if not link.run(lambda: transfer.step(link.now_ms()), PUSH_S):
+    if not await link.until(lambda: transfer.step(link.now_ms()), PUSH_S):
         raise UserError(
             f"the nodes did not receive {what} within {PUSH_S} s; nothing has changed: try again"
         )
@@ -36,14 +38,14 @@ def send(link: Link, app: PackedApp, members: Mapping[int, int], what: str = "th
     return transfer
 
 
-def read_app_statuses(
+async def read_app_statuses(
     link: Link, members: list[int], timeout_s: float = _ANSWER_S
 ) -> dict[int, AppStatus | None]:
     """Return {id: the node's AppStatus, or None if it does not respond}."""
     readings = [
         link.client.read(node, link.now_ms(), STALE, queries.APP_STATUS) for node in members
     ]
-    link.run(lambda: all(reading.finished for reading in readings), timeout_s)
+    await link.until(lambda: all(reading.finished for reading in readings), timeout_s)
     for reading in readings:
         link.client.cancel(reading, link.now_ms())
     return {reading.node: reading.values for reading in readings}

@@ -7,6 +7,7 @@ from threading import Thread
 from typing import Self
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations.members import current_members
 from raftnow.firmware.apps.restart_policy import OUTAGES, app_label, describe
@@ -171,16 +172,16 @@ class AppWatcher(Observer[AppNode]):
         label = app_label(app.name, app.number)
         with Link.to(self._demo.cluster) as link:
             while self._pushed != app:
-                if not link.run(link.leader, 4 * _POLL_S):
+                if not complete(link.until(link.leader, 4 * _POLL_S)):
                     self._say("push", f"not pushed yet: {label} waits for a leader")
-                while not link.run(link.leader, _POLL_S):
+                while not complete(link.until(link.leader, _POLL_S)):
                     if not self._is_still(self._checked):
                         self._checked = {}
                         return
                 try:
                     self._pushed = None
                     self._said["crash"] = ""
-                    deploy(link, app, current_members(link))
+                    deploy(link, app, complete(current_members(link)))
                     self._pushed, self._number = app, app.number
                 except UserError:
                     if link.leader():

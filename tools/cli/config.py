@@ -5,6 +5,7 @@ import typer
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.config.home_assistant import dropped_options, refused_options
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.status import home_assistant
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.printing import echo
@@ -35,7 +36,7 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     """
     config = ClusterConfig.load(cluster)
     with keeping_the_time(cluster, progress), Link.to(config) as link:
-        plan = settings.plan(link, config)
+        plan = complete(settings.plan(link, config))
         if plan.usb_changes:
             _print_changes(config, plan, plan.usb_changes)
             fail(
@@ -63,7 +64,7 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
             echo(WARNING + text)
 
         ConsoleReporter(yes).confirm("Restart the nodes with these settings, one at a time?")
-        outcome = settings.push(link, config, plan, progress)
+        outcome = complete(settings.push(link, config, plan, progress))
         _report(config, outcome)
         if config.gateway:
             _check_gateway(link, config)
@@ -95,7 +96,7 @@ def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
 def _check_gateway(link: Link, config: ClusterConfig) -> None:
     """Wait for the gateway, and print its state. If it has a problem, print that and exit."""
     progress("waiting for the gateway")
-    state, is_confirmed = settings.await_gateway(link, config)
+    state, is_confirmed = complete(settings.await_gateway(link, config))
     if state is None:
         fail(f"the leader does not report on the gateway: see {command_line('status')}")
     problem = state["message"]

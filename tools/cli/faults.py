@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.faults import (
     KINDS,
     POWER,
@@ -59,21 +60,21 @@ def fault(
     with connect(cluster) as link:
         simulated = SimulationControl(link)
         # Wait for a first answer. `simulated` becomes true once a demo has answered.
-        link.run(lambda: simulated or link.client.nodes, WAIT_S)
+        complete(link.until(lambda: simulated or link.client.nodes, WAIT_S))
         injector = FaultInjector(link.client, simulated)
         try:
             # Replace the word "leader" by the leader's id.
-            leader = link.wait_leader(WAIT_S) if "leader" in words else 0
+            leader = complete(link.wait_leader(WAIT_S)) if "leader" in words else 0
             text = " ".join(str(leader) if word == "leader" else word for word in words)
-            wanted = with_names(link, lambda names: parse(text, names))
+            wanted = complete(with_names(link, lambda names: parse(text, names)))
             if wanted.kind == "heal":
                 _heal_silent_nodes(link, injector, set(wanted.nodes or link.listed_nodes))
             # The demo itself executes `kill` and `start` (POWER). Other faults go to the nodes.
             if wanted.kind not in POWER:
-                link.wait_node(WAIT_S)
+                complete(link.wait_node(WAIT_S))
                 # Discover the other nodes. A muted node shows itself only in a handshake.
                 link.call_nodes()
-                link.wait(DISCOVER_S)
+                complete(link.sleep(DISCOVER_S))
             # A demo identifies itself to each new subscriber at once, so it has done that by now.
             if wanted.needs_consent and not simulated:
                 ConsoleReporter(yes).confirm(REAL_BOARDS_QUESTION)
@@ -83,7 +84,7 @@ def fault(
 
         if wanted.kind in POWER:
             _await_power_change(link, simulated, wanted)
-        link.run(lambda: all(command.finished for command in commands), WAIT_S)
+        complete(link.until(lambda: all(command.finished for command in commands), WAIT_S))
 
     for command in commands:
         # With several commands, say which one each result belongs to. If `command.fault` is set,
@@ -104,7 +105,7 @@ def _heal_silent_nodes(link: Link, injector: FaultInjector, nodes: set[int]) -> 
     unreachable = sorted(nodes - link.client.nodes.keys())
     if unreachable:
         commands = injector.do(Fault("heal", (tuple(unreachable),)), link.now_ms())
-        link.run(lambda: all(command.finished for command in commands), SILENT_S)
+        complete(link.until(lambda: all(command.finished for command in commands), SILENT_S))
 
 
 def _await_power_change(link: Link, simulated: SimulationControl, fault: Fault) -> None:
@@ -112,7 +113,7 @@ def _await_power_change(link: Link, simulated: SimulationControl, fault: Fault) 
     if fault.kind == "start" and _has_switched(simulated, fault):
         echo(f"{fault}: already on; {command_line('status')} shows which nodes are off")
         return
-    if not link.run(lambda: _has_switched(simulated, fault), WAIT_S):
+    if not complete(link.until(lambda: _has_switched(simulated, fault), WAIT_S)):
         fail(f"the demo has not confirmed '{fault}': it may or may not be in effect")
     description, _ = KINDS[fault.kind]
     echo(f"{fault}: {description}")

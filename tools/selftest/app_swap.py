@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import current_members
@@ -50,21 +51,21 @@ def participants(link: Link, cluster: ClusterConfig) -> Participants:
     Raises:
         UserError: The cluster has no leader, or must not be tested now.
     """
-    members = current_members(link)
+    members = complete(current_members(link))
     if link.transport.is_simulated:
         raise UserError("the self-test is for real boards: name their file with --cluster")
 
     unreachable = set(members) - set(cluster.non_voters)
     statuses: dict[int, AppStatus] = {}
     for _ in range(_CALLS):
-        answers = read_app_statuses(link, sorted(unreachable))
+        answers = complete(read_app_statuses(link, sorted(unreachable)))
         statuses |= {node: status for node, status in answers.items() if status}
         unreachable -= statuses.keys()
 
     # The test's resets would count against a trial, and could roll it back.
     if any(status.is_on_trial for status in statuses.values()):
         raise UserError("the app that was pushed last is still on trial: try again in two minutes")
-    for report in settings.read_reports(link, statuses, _ANSWER_S).values():
+    for report in complete(settings.read_reports(link, statuses, _ANSWER_S)).values():
         if report.turn or report.trial > 0:
             raise UserError("the settings that were pushed last are on trial: try again later")
     return Participants(members, sorted(statuses))
@@ -77,7 +78,7 @@ def begin(link: Link, members: dict[int, int], saved_time: SavedTime | None = No
     """
     saved_time = saved_time or SavedTime(link)
     app = packing.load(Path(raftnow_selftest.__file__))
-    nodes = sorted(send(link, app, members, "the test's app").holds)
+    nodes = sorted(complete(send(link, app, members, "the test's app")).holds)
     late = _switch(link, nodes, app.number)
     if late:
         raise UserError(
@@ -92,7 +93,7 @@ def has_room(link: Link, cluster: ClusterConfig, nodes: Collection[int]) -> bool
     """Return True if the store can take all keys that the test has at one time."""
     # All nodes have the same limits on the store, so the config of node 1 will do.
     store = cluster.firmware_config(1).new_state_machine()
-    current = backup.read_store(link)
+    current = complete(backup.read_store(link))
     store.restore([current.snapshot()])
 
     values: dict[str, Value] = dict.fromkeys((*clients.REGISTERS, clients.COUNTER), 1 << 20)
@@ -118,12 +119,14 @@ def end(
     with contextlib.suppress(UserError):
         saved_time = saved_time or SavedTime(link)
     with contextlib.suppress(UserError):
-        link.wait_leader(PATIENCE_S)
+        complete(link.wait_leader(PATIENCE_S))
         _delete_keys(link)  # The owner's app is not to see them.
-    for node, status in read_app_statuses(link, sorted(nodes) if must_restart else []).items():
+    for node, status in complete(
+        read_app_statuses(link, sorted(nodes) if must_restart else [])
+    ).items():
         if status and status.name == TEST_APP:
             with contextlib.suppress(LinkError):
-                admin.restart(link, node, PATIENCE_S)
+                complete(admin.restart(link, node, PATIENCE_S))
 
     try:
         if saved_time:
@@ -139,17 +142,19 @@ def commit(link: Link, command: bytes) -> None:
     """Repeat an idempotent `command` until it is committed. Raises LinkError."""
     end_s = link.monotonic_s() + PATIENCE_S
     while True:
-        link.wait_leader(PATIENCE_S)
-        result = link.wait_result(link.client.propose(None, command, link.now_ms()), PATIENCE_S)
+        complete(link.wait_leader(PATIENCE_S))
+        result = complete(
+            link.wait_result(link.client.propose(None, command, link.now_ms()), PATIENCE_S)
+        )
         if result.state == DONE:
             return
         if link.monotonic_s() > end_s:
             raise LinkError(f"no write was committed for {PATIENCE_S} s: {result.text}")
-        link.wait(_PAUSE_S)
+        complete(link.sleep(_PAUSE_S))
 
 
 def _delete_keys(link: Link) -> None:
-    for key in backup.read(link):
+    for key in complete(backup.read(link)):
         if key.startswith(TEST_PREFIX):
             commit(link, delete_command(key))
 
@@ -165,11 +170,11 @@ def _switch(link: Link, nodes: Collection[int], number: int) -> list[int]:
             n: client.admin_request(n, ADMIN_TEST_APP, number, link.now_ms()) for n in untold
         }
         for node, request in requests.items():
-            if link.wait_result(request, PATIENCE_S).state == DONE:
+            if complete(link.wait_result(request, PATIENCE_S)).state == DONE:
                 untold.remove(node)
 
-        link.wait(_PAUSE_S)
-        for node, status in read_app_statuses(link, sorted(late - untold)).items():
+        complete(link.sleep(_PAUSE_S))
+        for node, status in complete(read_app_statuses(link, sorted(late - untold))).items():
             # The name changes only when the previous app has ended.
             if status and (status.name == TEST_APP) == bool(number):
                 late.remove(node)

@@ -4,6 +4,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Sequence
 
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations import admin
 from raftnow.client.operations.faults import (
     LASTING,
@@ -75,7 +76,7 @@ class Nemesis:
 
         def restart() -> bool:
             if node in awaited:
-                admin.restart(harness.link, node, _RESTART_S)
+                complete(admin.restart(harness.link, node, _RESTART_S))
             return True
 
         harness.insist(restart, f"node {node} has not restarted")

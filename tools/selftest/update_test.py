@@ -12,6 +12,7 @@ from pathlib import Path
 from raftnow.client import files
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import MEMBERS_S, current_members
@@ -73,7 +74,7 @@ class _Test:
     def __init__(self, link: Link, cluster: ClusterConfig, reporter: Reporter) -> None:
         self._link = link
         self._say = partial(reporter.info, _NAME)
-        members = current_members(link)
+        members = complete(current_members(link))
         self._voters = [node for node, role in members.items() if role == VOTER]
         node, self._old = self._choose(sorted(members.keys() - set(cluster.non_voters)))
         self._slots = RemoteSlots(link, node)
@@ -90,9 +91,9 @@ class _Test:
         )
 
     def _choose(self, nodes: list[int]) -> tuple[int, FirmwareReport]:
-        leader = self._link.wait_leader(LEADER_S)
+        leader = complete(self._link.wait_leader(LEADER_S))
         for node in nodes:
-            firmware = self._link.query(node, queries.FIRMWARE, MEMBERS_S)
+            firmware = complete(self._link.query(node, queries.FIRMWARE, MEMBERS_S))
             is_ready = firmware and not firmware.is_on_trial and not why_only_by_usb(firmware)
             if node != leader and firmware and is_ready:
                 return node, firmware
@@ -138,8 +139,8 @@ class _Test:
         with self._checking(_CONFIRMS, "confirming a trial, and restarting"):
             self._begin_trial(copy).confirm_if_well()
             self._make_way()
-            admin.restart(self._link, slots.node, _RESTART_S)
-            firmware = self._link.query(slots.node, queries.FIRMWARE, MEMBERS_S)
+            complete(admin.restart(self._link, slots.node, _RESTART_S))
+            firmware = complete(self._link.query(slots.node, queries.FIRMWARE, MEMBERS_S))
             if not firmware or firmware.slot == self._old.slot or firmware.is_on_trial:
                 raise BoardError(f"{slots.label} does not report the confirmed slot")
 

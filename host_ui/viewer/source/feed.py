@@ -1,12 +1,13 @@
 """The path from a live cluster into a window's timeline."""
 
+from collections import deque
 from pathlib import Path
 
 from raftnow.client.connection.link import Link
 from raftnow.client.observer.timeline.node_actions import NodeActions, is_news
 from raftnow.client.observer.timeline.timeline import Live
 from raftnow.client.operations.simulation_control import SimulationControl
-from raftnow.client.protocol.requests import DONE
+from raftnow.client.protocol.requests import DONE, Command
 from raftnow.host_ui.viewer.source.recordings import save_alarm
 from raftnow.host_ui.viewer.source.status import StatusMonitor
 
@@ -40,6 +41,8 @@ class Feed:
         self.opens_session = False
         self.obeyed_example: str | None = None
         self.has_built_wall = False
+        self._finished: deque[Command] = deque()
+        link.client.on_finished = self._finished.append
         self._status = StatusMonitor(link, self.simulated)
         self._recordings = recordings
         self._is_alarm_saved = False
@@ -54,7 +57,8 @@ class Feed:
         timeline.output.follow(self.link)
         self.actions.tick(now_ms)
 
-        for command in self.link.client.finished():
+        while self._finished:
+            command = self._finished.popleft()
             # A committed write needs no note, because its log entry already appears as an event.
             is_logged = command.state == DONE and not command.is_admin_request
             if is_news(command) and not is_logged:

@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.harness.waiting import WAIT_S
 
@@ -17,5 +18,5 @@ def boards(tmp_path):
 def link(demo):
     """A link to the `demo` cluster of the test's module, once the cluster has a leader."""
     with Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
         yield link

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations import admin
 from raftnow.client.operations.logs import LogFollower
 from raftnow.client.paths import ROOT
@@ -37,7 +38,7 @@ class ClusterWithApp(VirtualCluster):
 
     def wait_for_leader(self):
         with self.link() as link:
-            return link.wait_leader(WAIT_S)
+            return complete(link.wait_leader(WAIT_S))
 
     def wait_for(self, node, text, start=0):
         return self.boards.wait_for(self.board(node), text, WAIT_S, start)
@@ -47,7 +48,7 @@ class ClusterWithApp(VirtualCluster):
 
     def assert_write_commits(self, node, key, value):
         with self.link() as link:
-            command = link.propose(node, set_command(key, value), WAIT_S)
+            command = complete(link.propose(node, set_command(key, value), WAIT_S))
         assert command.state == "committed", command.text
 
 
@@ -128,7 +129,7 @@ async def main(cluster):
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             # To answer this read, the node must import a module.
-            assert link.read(1, 10, STALE, queries.WEAR).values
+            assert complete(link.read(1, 10, STALE, queries.WEAR)).values
 
         assert running.boots()[0] == 1
         assert "lost" in running.crash_log(1)
@@ -250,9 +251,9 @@ def test_an_app_that_blocks_for_long_is_stopped():
     with ClusterWithApp(BLOCKS, nodes=3) as running:
         received = []
         with Link.to(running.cluster, received.append) as link:
-            leader = link.wait_leader(WAIT_S)
+            leader = complete(link.wait_leader(WAIT_S))
             # Key 0 names the node whose app is to block.
-            link.propose(leader, set_command(0, leader), WAIT_S)
+            complete(link.propose(leader, set_command(0, leader), WAIT_S))
             running.wait_for(leader, "BLOCKS")
 
             began_ms = clock_ms()
@@ -262,12 +263,16 @@ def test_an_app_that_blocks_for_long_is_stopped():
 
             # The node soon takes part again, now as a follower.
             frames_before_stop = len(received)
-            assert link.run(
-                lambda: any(is_ack_of(leader, frame) for frame in received[frames_before_stop:]),
-                WAIT_S,
+            assert complete(
+                link.until(
+                    lambda: any(
+                        is_ack_of(leader, frame) for frame in received[frames_before_stop:]
+                    ),
+                    WAIT_S,
+                )
             )
             assert clock_ms() - began_ms < BLOCKED_MS + 1200
-            assert link.propose(leader, set_command(1, 5), WAIT_S).state == "committed"
+            assert complete(link.propose(leader, set_command(1, 5), WAIT_S)).state == "committed"
 
         # The status reports the blocked app, and the board has not restarted.
         problems = [problem["message"] for problem in collect(running.cluster)["problems"]]
@@ -357,14 +362,14 @@ async def main(cluster):
 def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
     """The memory cannot be freed, because a firmware module references it."""
     with ClusterWithApp(HOARDS) as running, running.link() as link:
-        leader = link.wait_leader(WAIT_S)
+        leader = complete(link.wait_leader(WAIT_S))
         # Key 0 names the node whose app is to leak.
-        link.propose(leader, set_command(0, leader), WAIT_S)
+        complete(link.propose(leader, set_command(0, leader), WAIT_S))
         running.wait_for(leader, "ran out of memory and could not be stopped")
         wait_until(lambda: running.boots()[leader - 1] == 2)
 
         # Set key 0 to 0, which names no node, so that the app does not leak again.
-        link.propose(None, set_command(0, 0), WAIT_S)
+        complete(link.propose(None, set_command(0, 0), WAIT_S))
         running.wait_for(leader, "app.py restarts in 1 s")
 
 
@@ -408,9 +413,9 @@ EXAMPLE_NAMES = (
 def test_examples_run_on_micropython(name):
     """This looks only for errors. The examples' behaviour is tested on simulated nodes."""
     with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
         # Let the example run for 2.5 s.
-        link.wait(2.5)
+        complete(link.sleep(2.5))
         console = running.console(1)
 
     assert ", up" in console
@@ -431,14 +436,14 @@ async def main(cluster):
         await cluster.set("error", str(error))
 """
     with ClusterWithApp(source) as running, running.link() as link:
-        admin.set_time(link, WAIT_S)
+        complete(admin.set_time(link, WAIT_S))
 
         def store():
             """Return node 1's store, or {} while it is unknown."""
             _, values = stores_read_by(link.client).get(1, (0, {}))
             return values
 
-        assert link.run(lambda: "error" in store(), WAIT_S)
+        assert complete(link.until(lambda: "error" in store(), WAIT_S))
         assert "use cluster.localtime" in store()["error"]
         # One clock counts from 1970, the other from 2000. The app prints the difference in units of
         # 10 s.
@@ -456,13 +461,15 @@ async def main(cluster):
     raise ValueError(cluster.time())
 """
     with ClusterWithApp(source) as running, running.link() as link:
-        admin.set_time(link, WAIT_S)
-        assert link.run(lambda: "ValueError" in running.console(1), WAIT_S)
-        link.run(lambda: False, 0.5)
+        complete(admin.set_time(link, WAIT_S))
+        assert complete(link.until(lambda: "ValueError" in running.console(1), WAIT_S))
+        complete(link.until(lambda: False, 0.5))
         follower = LogFollower(link.client, with_old_crashes=True, with_output=False)
         lines = []
 
-        assert link.run(lambda: lines.extend(follower.tick(link.now_ms())) or lines, WAIT_S)
+        assert complete(
+            link.until(lambda: lines.extend(follower.tick(link.now_ms())) or lines, WAIT_S)
+        )
 
         failed_s = int(lines[0].text.rpartition("(")[2].rstrip(",)"))
         assert lines[0].logged_s == pytest.approx(failed_s, abs=2)

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from raftnow.client.connection.link import LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations import admin
 from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
@@ -37,7 +38,7 @@ def demo():
 
 
 def commit(link, node, key, value):
-    command = link.propose(node, set_command(key, value), WAIT_S)
+    command = complete(link.propose(node, set_command(key, value), WAIT_S))
     assert command.state == "committed", command.text
 
 
@@ -46,12 +47,12 @@ def wait_until_all_stores_hold(link, demo, values):
         stores = {node: contents for node, (_, contents) in stores_read_by(link.client).items()}
         return all(stores.get(node) == values for node in demo.cluster.initial_nodes)
 
-    assert link.run(all_hold_values, WAIT_S), stores_read_by(link.client)
+    assert complete(link.until(all_hold_values, WAIT_S)), stores_read_by(link.client)
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
     """While the node is down, the log is compacted past the node's last entry."""
-    leader = link.wait_leader(WAIT_S)
+    leader = complete(link.wait_leader(WAIT_S))
     absent = next(n for n in demo.cluster.initial_nodes if n != leader)
     demo.boards.kill(demo.board(absent))
     values = {}
@@ -60,7 +61,7 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
         key = n % 5
         value = 1000 + n
         values[str(key)] = value
-        commit(link, link.wait_leader(WAIT_S), key, value)
+        commit(link, complete(link.wait_leader(WAIT_S)), key, value)
 
     snapshot_receivers = []
 
@@ -82,7 +83,7 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
 
 def members(link, node):
     """Return {id: (incarnation, role)} according to `node`."""
-    reading = link.read(node, WAIT_S, query=queries.MEMBERS)
+    reading = complete(link.read(node, WAIT_S, query=queries.MEMBERS))
     assert reading.values is not None, reading.reason
     return {member: (incarnation, role) for member, incarnation, role, _ in reading.values}
 
@@ -106,10 +107,10 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     """The node may have forgotten a vote, so it is a learner until an admin request promotes it."""
     values = dict.fromkeys("01234", 3)
     for key, value in values.items():
-        commit(link, link.wait_leader(WAIT_S), key, value)
+        commit(link, complete(link.wait_leader(WAIT_S)), key, value)
     wait_until_all_stores_hold(link, demo, values)
 
-    leader = link.wait_leader(WAIT_S)
+    leader = complete(link.wait_leader(WAIT_S))
     victim = next(n for n in demo.cluster.initial_nodes if n != leader)
     board = demo.board(victim)
     # Each member is described by (incarnation, role).
@@ -121,14 +122,14 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     log_offset = demo.boards.log(board).stat().st_size
     demo.boards.start(board)
     demo.boards.wait_for(board, "damaged", WAIT_S, log_offset)
-    assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
+    assert complete(link.until(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S))
 
     # As a learner, the node still receives writes.
     commit(link, leader, 0, 30)
     wait_until_all_stores_hold(link, demo, values | {"0": 30})
 
-    admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
-    assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
+    complete(admin.request(link, ADMIN_PROMOTE, victim, WAIT_S))
+    assert complete(link.until(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S))
 
     demo.boards.restart(board)
     wait_until_all_stores_hold(link, demo, values | {"0": 30})
@@ -136,23 +137,29 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
 
 
 def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
-    leader = link.wait_leader(WAIT_S)
+    leader = complete(link.wait_leader(WAIT_S))
     victim = next(n for n in demo.cluster.initial_nodes if n != leader)
     incarnation, _role = members(link, leader)[victim]
     demo.boards.kill(demo.board(victim))
-    admin.request(link, ADMIN_REMOVE, victim, WAIT_S)
-    assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
+    complete(admin.request(link, ADMIN_REMOVE, victim, WAIT_S))
+    assert complete(
+        link.until(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
+    )
 
     demo.boards.start(demo.board(victim))
-    assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
-    wait_until_all_stores_hold(link, demo, link.read(leader, WAIT_S).values)
+    assert complete(
+        link.until(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
+    )
+    wait_until_all_stores_hold(link, demo, complete(link.read(leader, WAIT_S)).values)
 
-    admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
-    assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
+    complete(admin.request(link, ADMIN_PROMOTE, victim, WAIT_S))
+    assert complete(
+        link.until(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
+    )
 
     # A voter cannot be promoted again. The error lists the possible reasons for a refusal.
     with pytest.raises(LinkError, match="too few voters"):
-        admin.request(link, ADMIN_PROMOTE, victim, 10)
+        complete(admin.request(link, ADMIN_PROMOTE, victim, 10))
 
 
 def test_a_port_that_is_in_use_is_reported_in_one_line():

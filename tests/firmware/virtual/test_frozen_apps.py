@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations import admin
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.raft.wire.message import VOTER
@@ -44,10 +45,13 @@ class FlashableCluster(VirtualCluster):
     def __enter__(self):
         """Wait until all nodes have formed the cluster. A late node would only become a learner."""
         with Link.to(self.cluster) as link:
-            assert link.run(
-                lambda: len(stores_read_by(link.client)) == len(self.cluster.initial_nodes), WAIT_S
+            assert complete(
+                link.until(
+                    lambda: len(stores_read_by(link.client)) == len(self.cluster.initial_nodes),
+                    WAIT_S,
+                )
             )
-            link.wait_leader(WAIT_S)
+            complete(link.wait_leader(WAIT_S))
         return self
 
     def flash(self, node: int, folder: Path) -> None:
@@ -100,8 +104,8 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             app = packing.load(folders[chosen])
             absent = random.choice(nodes)
             site.kill(absent)
-            send(link, app, {node: VOTER for node in nodes if node != absent})
-            admin.request(link, ADMIN_RUN, app.number, WAIT_S)
+            complete(send(link, app, {node: VOTER for node in nodes if node != absent}))
+            complete(admin.request(link, ADMIN_RUN, app.number, WAIT_S))
 
             # The node that missed the push may return with yet another app frozen in.
             if random.random() < 0.5:

@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.status.home_assistant import GATEWAY_STATUS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import status
@@ -28,12 +29,12 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         # Write once over MQTT and once directly to the cluster. Both values are published.
         user.request_write("lamp", "ON")
         user.until(lambda: user.last("store/lamp") == "ON")
-        assert link.propose(None, set_command(2, 34), REAL_WAIT_S).state == "committed"
+        assert complete(link.propose(None, set_command(2, 34), REAL_WAIT_S)).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
 
         # Another node takes over from a dead gateway.
-        leader = link.wait_leader(REAL_WAIT_S)
-        active = link.query(leader, GATEWAY_STATUS, REAL_WAIT_S).active
+        leader = complete(link.wait_leader(REAL_WAIT_S))
+        active = complete(link.query(leader, GATEWAY_STATUS, REAL_WAIT_S)).active
         running.kill(active)
         user.request_write("lamp", "OFF")
         user.until(lambda: user.last("store/lamp") == "OFF")

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.framing import TAG_SIZE
 from raftnow.raft.wire.message import EVERYONE
@@ -182,11 +183,11 @@ def test_node_with_a_stalled_transmitter_restarts():
     # Each transmitter stalls after 180 frames.
     with VirtualCluster("silent", nodes=3, leak_after=180) as demo:
         with Link.to(demo.cluster) as link:
-            first_leader = link.wait_leader(WAIT_S)
+            first_leader = complete(link.wait_leader(WAIT_S))
             board = demo.board(first_leader)
 
-            assert link.run(lambda: demo.boards.boots(board) > 1, WAIT_S)
-            assert link.wait_leader(WAIT_S)
+            assert complete(link.until(lambda: demo.boards.boots(board) > 1, WAIT_S))
+            assert complete(link.wait_leader(WAIT_S))
 
         demo.boards.kill(board)
         log = demo.boards.read_file(board, "/raftnow-logs/crash.log")
@@ -229,11 +230,13 @@ def test_many_senders_do_not_fill_the_memory():
     """All nodes see the same addresses, so 250 of them could restart all nodes together."""
     spam = [(b"\x02BAD" + number.to_bytes(2), b"spam") for number in range(300)]
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
         with foreign_sender(demo.boards, spam, pause_s=0.005) as sent:
-            assert link.run(lambda: sent.total() > len(spam), WAIT_S)
+            assert complete(link.until(lambda: sent.total() > len(spam), WAIT_S))
             assert (
-                link.propose(link.wait_leader(WAIT_S), set_command(0, 7), WAIT_S).state
+                complete(
+                    link.propose(complete(link.wait_leader(WAIT_S)), set_command(0, 7), WAIT_S)
+                ).state
                 == "committed"
             )
 
@@ -246,9 +249,9 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
     received = []
     with VirtualCluster("intruder", nodes=3) as demo:
         with Link.to(demo.cluster, received.append) as link:
-            link.wait_leader(WAIT_S)
+            complete(link.wait_leader(WAIT_S))
             # Collect frames in `received` for 1 s.
-            link.wait(1)
+            complete(link.sleep(1))
             term, leader = link.client.leader
 
             broadcasts = [
@@ -268,7 +271,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             with_macs = [(b"\x02ALIEN", frame) for frame in frames]
             with foreign_sender(demo.boards, with_macs, pause_s=0.003):
                 written = [
-                    link.propose(leader, set_command(0, value), WAIT_S).state
+                    complete(link.propose(leader, set_command(0, value), WAIT_S)).state
                     for value in range(100)
                 ]
 

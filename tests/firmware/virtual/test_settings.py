@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.raft.wire.message import LINEARIZABLE
 from raftnow.tools.admin import status
 from tests.rigs.virtual.cluster import VirtualCluster
@@ -77,7 +78,9 @@ def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_b
     ):
 
         def names():
-            return link.read(link.wait_leader(WAIT_S), WAIT_S, LINEARIZABLE).values
+            return complete(
+                link.read(complete(link.wait_leader(WAIT_S)), WAIT_S, LINEARIZABLE)
+            ).values
 
         push(running, 'name = ""', 'name = "shed"')
         named = {"node/1": "shed", "node/2": "node2"}
@@ -86,7 +89,7 @@ def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_b
         assert "failed on barn" in push(running, 'name = "shed"', 'name = "barn"\nled = 48', code=1)
 
         # The app reports its name every second, so a wrong name would appear within 2 s.
-        link.wait(2)
+        complete(link.sleep(2))
         assert names() == named
 
         # The node's crash log says why the settings failed.

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.connection.tasks import complete
 from tests.firmware.virtual.pumps import Pumps
 from tests.rigs.bench import sleeping
 from tests.rigs.common import lock_apps
@@ -25,10 +26,10 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
             boards.wait_for(name, "enters")
 
         with Link.to(running.cluster) as link:
-            link.wait_leader(WAIT_S)
+            complete(link.wait_leader(WAIT_S))
             term_and_leader = link.client.leader
             # Watch the cluster for 3 s.
-            link.wait(3)
+            complete(link.sleep(3))
 
             assert link.client.leader == term_and_leader
 

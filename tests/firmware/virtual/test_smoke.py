@@ -5,6 +5,7 @@ import time
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import status
@@ -22,11 +23,11 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
         nodes = running.cluster.initial_nodes
         with Link.to(running.cluster) as link:
             write(link, range(WRITES // 2))
-            leader = link.wait_leader(WAIT_S)
+            leader = complete(link.wait_leader(WAIT_S))
 
             # Kill the leader halfway through the writes.
             running.kill(leader)
-            link.wait_leader(WAIT_S, other_than=leader)
+            complete(link.wait_leader(WAIT_S, other_than=leader))
             write(link, range(WRITES // 2, WRITES))
             running.start(leader)
 
@@ -44,13 +45,13 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
 
 def write(link: Link, keys: range) -> None:
     for key in keys:
-        assert link.propose(None, set_command(key, 1000 + key), WAIT_S).state == DONE
+        assert complete(link.propose(None, set_command(key, 1000 + key), WAIT_S)).state == DONE
 
 
 def count_lost_writes(link: Link, node: int) -> int:
     """Return how many writes a linearizable read through `node` lacks."""
-    link.wait_leader(WAIT_S)
-    reading = link.read(node, WAIT_S)
+    complete(link.wait_leader(WAIT_S))
+    reading = complete(link.read(node, WAIT_S))
     assert reading.values is not None, reading.reason
     lost = [key for key in range(WRITES) if reading.values.get(str(key)) != 1000 + key]
     return len(lost)

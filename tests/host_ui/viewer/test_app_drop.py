@@ -7,6 +7,7 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.timeline.watch import Watch
 from raftnow.client.status.app_status import short_version
 from raftnow.firmware.apps.restart_policy import app_label
@@ -148,7 +149,7 @@ def test_drops_that_fail_on_one_follower_keep_the_last_good_app(tmp_path):
         drop("assert cluster.node.id != 3, 1")
         broken = drop("assert cluster.node.id != 3, 2")
 
-        status = read_app_statuses(watching.link, [1])[1]
+        status = complete(read_app_statuses(watching.link, [1]))[1]
         assert (status.running_app, status.before) == (broken, good)
 
 

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from raftnow.client.connection.link import clock_ms
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.timeline import marks
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.presentation.cards import CAMPAIGNS, GONE
@@ -129,7 +130,7 @@ def test_frames_alone_show_no_effect_before_its_cause(open_window, qtbot):
         window = open_window(cluster)
         qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 5)
         with cluster.link() as link:
-            link.propose(None, set_command("lamp", True), 5)
+            complete(link.propose(None, set_command("lamp", True), 5))
         qtbot.waitUntil(lambda: all(column(window, n).get("lamp") == "true" for n in range(5)))
         wait_until_calm(window, qtbot)
         spectator = Spectator(window, is_prompt=False)

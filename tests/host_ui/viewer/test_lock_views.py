@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.timeline.timeline import Live
 from raftnow.client.paths import ROOT
 from raftnow.host_ui.presentation.player import Moment
@@ -45,7 +46,7 @@ def pumping_node(demo: DemoCluster) -> int:
 
 def listen(link: Link, *, seconds: float) -> None:
     """Receive frames for this long, so that the model catches up with the cluster."""
-    link.wait(seconds)
+    complete(link.sleep(seconds))
 
 
 def badges(model, link: Link) -> dict[int, str]:
@@ -75,7 +76,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
 
         demo.kill(first)
         # Each node owns one ephemeral key. Wait until the dead node's key has expired.
-        link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
+        complete(link.until(lambda: len(live.model.ephemeral_owners()) == 2, 15))
         holder = NAMES[pumping_node(demo) - 1]
         dead = NAMES[first - 1]
         assert live.model.lock_holders() == {"pump": pumping_node(demo)}
@@ -99,7 +100,7 @@ def test_views_show_the_ttl_of_a_key(demo):
     live = Live(demo.cluster.name, 0)
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
         assert run_cli("set", "guest", "1", "--ttl", "60", on=demo).exit_code == 0
-        assert link.run(lambda: "guest" in live.model.keys(), 5)
+        assert complete(link.until(lambda: "guest" in live.model.keys(), 5))
 
     assert "guest (ttl: 60 s)" in [row.head for row in store_table(live.model, 0)]
 
@@ -118,7 +119,7 @@ def test_new_key_is_a_string_if_its_entity_needs_one(demo, open_window, qtbot, t
         window = open_window(SimpleNamespace(cluster=cluster))
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3)
         submit(window, qtbot, "set", "mode/c", "off")
-        assert link.run(lambda: "mode/c" in live.model.keys(), 5)
+        assert complete(link.until(lambda: "mode/c" in live.model.keys(), 5))
 
     values = live.model.newest_store().values
     assert [values[key] for key in ("mode/a", "mode/b", "mode/c")] == ["off"] * 3

@@ -12,6 +12,7 @@ from typer.exceptions import TyperException
 from typer.testing import CliRunner
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.paths import ROOT
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
@@ -104,7 +105,7 @@ def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
 
     with Demo(file=Path(file)) as demo:
         with Link.to(demo.cluster) as link:
-            link.wait_leader(30)
+            complete(link.wait_leader(30))
         for program, *words in commands:
             if program != "raftnow" or re.match(NOT_RUN, " ".join(words)):
                 continue

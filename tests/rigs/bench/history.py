@@ -16,6 +16,7 @@ from statistics import median
 from unittest import mock
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.paths import ROOT
 from raftnow.firmware.store.kvstore import set_command
@@ -82,7 +83,7 @@ def _idle_percent(is_usb: bool, seconds: float) -> float:
         virtual.VirtualCluster("bench", 3, seed=1, real_time=True) as boards,
     ):
         with Link.to(boards.cluster) as link:
-            link.wait_leader(60)
+            complete(link.wait_leader(60))
         if is_usb:
             boards.boards.kill(virtual.COLLECTOR)
             cluster = boards.cluster

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.demo.demo import Demo
 from tests.rigs.simulated_time.demo_clock import demos_in_simulated_time
@@ -33,7 +34,7 @@ def idle() -> list[dict]:
         Demo(seed=1, file=Path(folder, "cluster.toml")) as demo,
         Link.to(demo.cluster) as link,
     ):
-        link.wait_leader(5)
+        complete(link.wait_leader(5))
         window = Window(LiveCluster(link, "idle"))
         window.show_live()
         timer = window.ticker.timer

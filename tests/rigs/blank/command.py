@@ -11,6 +11,7 @@ import typer
 from raftnow.client.config import cluster_config
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.text.printing import echo
 from tests.rigs.blank import control
@@ -120,7 +121,7 @@ def _find(word: str) -> BoardState:
         if not cluster_config.PATH.exists():
             raise UserError("there is no cluster yet: type 'make flash' first")
         with Link.to(ClusterConfig.load(cluster_config.PATH)) as link:
-            word = str(link.wait_leader(_LEADER_WAIT_S))
+            word = str(complete(link.wait_leader(_LEADER_WAIT_S)))
     for board in _request():
         entry = _entry(board)
         if word == board.name or (entry and word in (str(entry.id), _role(board))):

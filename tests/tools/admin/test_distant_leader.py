@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.client.connection.link import LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import backup
 from raftnow.tools.flasher.commands import summary
@@ -20,9 +21,9 @@ def test_backup_and_restore_work_through_a_follower(demo):
     demo.live.radio.unheard.add(1)
 
     with demo.link() as link:
-        backup.restore(link, {"lamp": 1}, lambda: None)
+        complete(backup.restore(link, {"lamp": 1}, lambda: None))
 
-        assert backup.take(link, demo.cluster).values == {"lamp": 1}
+        assert complete(backup.take(link, demo.cluster)).values == {"lamp": 1}
 
 
 @pytest.mark.costly
@@ -32,18 +33,18 @@ def test_backup_skips_a_follower_that_has_diverged(demo):
     demo.sleep(3)
 
     with demo.link() as link:
-        assert backup.take(link, demo.cluster).values == demo.world.stores()[1]
+        assert complete(backup.take(link, demo.cluster)).values == demo.world.stores()[1]
 
 
 def test_wait_for_the_leader_names_a_successor_that_is_out_of_range(demo):
     demo.live.radio.unheard.add(2)
     with demo.link() as link:
-        link.wait_leader(1)
+        complete(link.wait_leader(1))
         demo.world.admin.transfer(2)
-        link.wait(0.5)
+        complete(link.sleep(0.5))
 
         with pytest.raises(LinkError, match="leads, but is out of this host's range: move"):
-            link.wait_leader(1.5)
+            complete(link.wait_leader(1.5))
 
 
 @pytest.mark.costly
@@ -80,7 +81,7 @@ def test_flash_does_not_wait_for_a_distant_leader_to_come_into_range(demo):
 
 def test_dead_leader_is_never_taken_for_a_distant_one(demo):
     with demo.link() as link:
-        link.wait(1.5)
+        complete(link.sleep(1.5))
         demo.kill(1, 2)
 
-        assert not link.run(link.distant_leader, 2)
+        assert not complete(link.until(link.distant_leader, 2))

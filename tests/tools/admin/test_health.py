@@ -8,6 +8,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.observer.state.alarms import Invariant
 from raftnow.client.observer.state.stores import Store
@@ -320,7 +321,7 @@ def test_cluster_that_commits_is_not_down_whichever_voter_is_unheard(voters, lea
         for unheard in range(1, voters + 1):
             demo.live.radio.unheard = {unheard}
             with demo.link() as link:
-                assert link.propose(None, set_command("a", unheard), 5).code == COMMITTED
+                assert complete(link.propose(None, set_command("a", unheard), 5)).code == COMMITTED
 
             report = status.collect(demo.cluster, 1)
 

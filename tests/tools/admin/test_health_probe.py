@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol.requests import DONE
 from raftnow.client.usb.radio import UsbRadio
 from raftnow.client.usb.server import UsbReport, UsbServer
@@ -52,7 +53,7 @@ class DelayedLink:
 def test_link_is_slow_even_if_the_local_read_just_beats_the_timeout(delay_s, slow_link):
     probe = HealthProbe(DelayedLink(delay_s), [1], optional=())
 
-    probe.call([1])
+    complete(probe.call([1]))
 
     assert probe.slow_link == slow_link
 
@@ -60,7 +61,7 @@ def test_link_is_slow_even_if_the_local_read_just_beats_the_timeout(delay_s, slo
 def test_linearizable_read_that_times_out_is_not_blamed_on_the_link():
     probe = HealthProbe(DelayedLink(0.2, quorum_s=10), [1], optional=())
 
-    probe.call([1])
+    complete(probe.call([1]))
 
     assert probe.slow_link is None
 
@@ -83,7 +84,7 @@ def test_link_reports_whether_its_node_has_a_leader(tmp_path, leader, has_leader
 def test_probe_gives_up_only_after_a_failure_behind_a_slow_link(delay_s, may_give_up, asks_again):
     probe = HealthProbe(DelayedLink(delay_s), [1], optional=(), may_give_up=may_give_up)
 
-    probe.call([1])
+    complete(probe.call([1]))
 
     assert probe.results[1].failure
     assert probe.has_given_up != asks_again

@@ -4,6 +4,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import editing
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.kvstore import set_command
@@ -28,7 +29,7 @@ class Home(CliDeployment):
         expiring = with_ttl(set_command("temp/shed", 7), 9000, bytes(8))
         with self.host.in_simulation(), Link.to(self.cluster) as link:
             for command in set_command("lamp", True), set_command("token", "secret"), expiring:
-                assert link.propose(None, command, 10).state == DONE
+                assert complete(link.propose(None, command, 10)).state == DONE
 
     def declare(self, entities):
         with editing(self.file) as cluster:

@@ -12,6 +12,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.observer.state.model import Model
 from raftnow.client.paths import ROOT
@@ -74,8 +75,8 @@ def demo():
 def save_backup(demo, path, values):
     """Put `values` into the store, save a backup at `path`, and return `path`."""
     with demo.link() as link:
-        backup.restore(link, values, lambda: None)
-        backup.save(backup.take(link, demo.cluster), path)
+        complete(backup.restore(link, values, lambda: None))
+        backup.save(complete(backup.take(link, demo.cluster)), path)
     return path
 
 
@@ -139,13 +140,13 @@ def test_expiring_key_is_restored_unless_it_is_over_or_the_store_has_that_key(de
     saved = {"new": soon, "over": over, "live": soon, "live, over": over, "raced": soon} | longest
     backup.save(backup.new("garden", 1, saved), tmp_path / "x")
     with demo.link() as link:
-        backup.restore(link, {"live": 2, "live, over": 2, "other": soon}, lambda: None)
-        todo = backup.plan(link, demo.cluster, backup.load(tmp_path / "x").values)
-        link.propose(None, set_command("raced", 2), WAIT_S)
+        complete(backup.restore(link, {"live": 2, "live, over": 2, "other": soon}, lambda: None))
+        todo = complete(backup.plan(link, demo.cluster, backup.load(tmp_path / "x").values))
+        complete(link.propose(None, set_command("raced", 2), WAIT_S))
 
-        backup.apply(link, todo, lambda: None)
+        complete(backup.apply(link, todo, lambda: None))
 
-        values = backup.read(link)
+        values = complete(backup.read(link))
     assert values == {"new": soon, "other": soon, "live": 2, "live, over": 2, "raced": 2} | longest
     assert values["new"].end_s == pytest.approx(soon.end_s, abs=30)
 
@@ -170,14 +171,14 @@ def test_interrupted_restore_resumes(demo):
 
     # The network fails after five of the changes.
     with demo.link() as link, pytest.raises(LinkError):
-        backup.restore(link, wanted, go_down_after_five)
+        complete(backup.restore(link, wanted, go_down_after_five))
     assert progress.call_count == 5
     assert demo.world.stores()[1] != wanted
 
     # The second restore makes only the changes that are still missing.
     demo.network.is_down = False
     with demo.link() as link:
-        backup.restore(link, wanted, progress)
+        complete(backup.restore(link, wanted, progress))
     assert demo.world.stores()[1] == wanted
     assert progress.call_count == 2 + 10, "two keys are deleted, and ten are set"
 
@@ -191,8 +192,10 @@ def test_restore_packs_any_changes_into_commands_that_fit(demo):
             values = [True, 7, 1 << 30, 2.5, b"", *("x" * random.randrange(129) for _ in range(2))]
             keys = {str(random.randrange(60)) * random.choice([1, 9]) for _ in range(30)}
             wanted = {key: random.choice(values) for key in sorted(keys)}
-            backup.restore(link, wanted | {"timed": backup.Expiring(1, soon)}, lambda: None)
-            restored = backup.read(link)
+            complete(
+                backup.restore(link, wanted | {"timed": backup.Expiring(1, soon)}, lambda: None)
+            )
+            restored = complete(backup.read(link))
 
             assert restored.pop("timed").value == 1
             assert restored == wanted
@@ -219,9 +222,13 @@ def test_restore_of_a_full_store_takes_few_entries_and_causes_no_election(digits
 
 def test_restore_does_not_undo_a_later_write(demo):
     with demo.link() as link:
-        wanted = backup.read(link) | {"count": 1}
+        wanted = complete(backup.read(link)) | {"count": 1}
 
-        backup.restore(link, wanted, lambda: link.propose(None, set_command("count", 2), WAIT_S))
+        complete(
+            backup.restore(
+                link, wanted, lambda: complete(link.propose(None, set_command("count", 2), WAIT_S))
+            )
+        )
 
     assert demo.world.stores()[1] == wanted | {"count": 2}
 
@@ -249,8 +256,12 @@ def test_restore_does_not_repeat_a_write_whose_result_was_lost(demo, monkeypatch
 
     monkeypatch.setattr(backup, "WRITE_S", 0.5)
     with demo.link() as link:
-        backup.restore(
-            link, backup.read(link) | dict.fromkeys("ab", ONE_FOR_EACH_COMMAND), lose_next_result
+        complete(
+            backup.restore(
+                link,
+                complete(backup.read(link)) | dict.fromkeys("ab", ONE_FOR_EACH_COMMAND),
+                lose_next_result,
+            )
         )
 
     assert demo.world.stores()[1]["b"] == 2
@@ -262,9 +273,9 @@ def test_restore_retries_a_failed_write(demo, monkeypatch):
     demo.network.loses = lambda datagram: is_forward(datagram) and demo.world.now_ms < end_ms
 
     with demo.link() as link:
-        backup.restore(link, VALUES, lambda: None)
+        complete(backup.restore(link, VALUES, lambda: None))
 
-        assert backup.read(link) == VALUES
+        assert complete(backup.read(link)) == VALUES
 
 
 def test_restore_names_the_change_that_keeps_failing(demo, monkeypatch):
@@ -272,7 +283,7 @@ def test_restore_names_the_change_that_keeps_failing(demo, monkeypatch):
     demo.network.loses = is_forward
 
     with demo.link() as link, pytest.raises(UserError, match='stopped at "lamp"'):
-        backup.restore(link, backup.read(link) | {"lamp": 1}, lambda: None)
+        complete(backup.restore(link, complete(backup.read(link)) | {"lamp": 1}, lambda: None))
 
 
 # --- status ---
@@ -477,7 +488,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo):
     assert status.collect(demo.cluster)["voters_reachable"] == 3
 
     with demo.link() as link:
-        link.wait(2)  # Listen for 2 s, so that more frames are recorded.
+        complete(link.sleep(2))  # Listen for 2 s, so that more frames are recorded.
     recording = [datagram for datagram in sent if protocol.kind_of(datagram) == protocol.FRAMES]
     demo.kill(*demo.nodes)
     demo.sleep(1)
@@ -616,12 +627,12 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
     # Fill the first cluster with values, and back them up.
     with VirtualCluster("operations", 3) as demo:
         with Link.to(demo.cluster) as link:
-            link.wait_leader(WAIT_S)
+            complete(link.wait_leader(WAIT_S))
             write_and_read(demo)
-            backup.restore(link, VALUES, lambda: None)
+            complete(backup.restore(link, VALUES, lambda: None))
             output_of("backup", saved, on=demo)
 
-            assert backup.read(link) == VALUES
+            assert complete(backup.read(link)) == VALUES
         assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
 
         # Try `update` and `logs` over the serial port of node 2.
@@ -636,7 +647,7 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
 
     with VirtualCluster("operations", 3) as demo:
         with Link.to(demo.cluster) as link:
-            link.wait_leader(WAIT_S)
+            complete(link.wait_leader(WAIT_S))
             # This second cluster is new. Restoring the backup on it needs confirmation.
             assert "pass --yes" in output_of("restore", saved, on=demo, code=1)
 
@@ -645,7 +656,7 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
                 done = run_cli("restore", saved, "--yes", on=demo)
                 assert done.exit_code == 0, done.stderr
                 assert output in done.stderr, done.stderr
-            assert backup.read(link) == VALUES
+            assert complete(backup.read(link)) == VALUES
         assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
 
         # `radio` must find that half of the frames from node 2 to node 3 are lost.
@@ -802,7 +813,7 @@ def test_stale_backup_does_not_trust_a_copy_that_is_unchecked(demo, unanswered_c
     demo.nodes[1].running.state_machine.apply(set_command("damage", True))
 
     with demo.link() as link:
-        assert "damage" not in backup.take(link, demo.cluster, stale=True).values
+        assert "damage" not in complete(backup.take(link, demo.cluster, stale=True)).values
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.timeline.marks import Mark
 from raftnow.client.observer.timeline.watch import Watch
 from raftnow.firmware.node import neighbours
@@ -24,7 +25,9 @@ from tests.support.worlds import led_by
 def test_status_and_radio_name_the_relay_node():
     with DemoCluster(nodes=3) as demo, demo.link() as link:
         demo.world.links.cut_link(1, 3)
-        assert link.run(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
+        assert complete(
+            link.until(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
+        )
 
         report = radio.listen(demo.cluster, 1.2)
         (row,) = [line for line in status.lines(status.collect(demo.cluster)) if "via" in line]

@@ -4,6 +4,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.state import observe
 from raftnow.client.observer.state.model import Model
 from raftnow.client.operations.naming import resolve_node
@@ -35,7 +36,7 @@ def test_status_radio_and_the_views_show_names():
 
         with Link.to(demo.cluster, lambda received: observe.apply_frame(model, received)) as link:
             # Collect frames for two seconds, then build the scene that the viewer draws.
-            link.wait(2)
+            complete(link.sleep(2))
             scene = scene_of(Moment(model, link.now_ms()))
 
     assert [node.title.split(" (")[0] for node in scene.nodes.values()] == NAMES
@@ -65,7 +66,7 @@ def test_name_reported_by_a_node_overrides_an_outdated_cluster_file():
         demo.cluster.boards[1].name = ""
         demo.cluster.boards[2].name = "shed"
         with demo.link() as link:
-            assert resolve_node(link, "shed") == 2
+            assert complete(resolve_node(link, "shed")) == 2
 
 
 @pytest.mark.parametrize("is_in_file", [True, False])

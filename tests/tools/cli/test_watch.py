@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.timeline.watch import Watch
 from raftnow.client.operations.simulation_control import SimulationControl
 from raftnow.client.paths import ROOT
@@ -58,7 +59,7 @@ def test_closed_pipe_is_not_an_error(tmp_path):
         child.stdout.close()
         # Make the command print another line, now that its output pipe is closed.
         with Link.to(demo.cluster) as link:
-            leader = link.wait_leader(REAL_WAIT_S)
+            leader = complete(link.wait_leader(REAL_WAIT_S))
             SimulationControl(link).kill(leader)
         with child.stderr:
             assert (child.wait(REAL_WAIT_S), child.stderr.read()) == (0, b"")

@@ -5,6 +5,7 @@ import time
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.timeline.watch import Watch
 from raftnow.client.operations.simulation_control import SimulationControl
 from raftnow.client.paths import ROOT
@@ -28,18 +29,18 @@ def demo(tmp_path):
 
 def test_action_is_not_lost_because_another_client_has_just_left(demo):
     with Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
         with Link.to(demo.cluster) as other:
-            other.wait_leader(WAIT_S)
+            complete(other.wait_leader(WAIT_S))
         SimulationControl(link).kill(2)
-        link.wait(0.2)  # Give the action 0.2 s to arrive.
+        complete(link.sleep(0.2))  # Give the action 0.2 s to arrive.
 
         assert not demo.world.nodes[2].has_power
 
 
 def test_advice_for_silent_nodes_suits_a_simulation(demo):
     with Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
 
         assert "a loop without await" in link.diagnostics.advice_without_nodes()
 
@@ -103,16 +104,16 @@ def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
 def test_cli_controls_power_even_if_all_nodes_are_off(demo):
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
-        first = link.wait_leader(WAIT_S)
+        first = complete(link.wait_leader(WAIT_S))
         assert "power" in output_of("fault", "kill", "leader", on=demo)
-        assert link.run(lambda: not simulated.state.power[first], WAIT_S)
-        assert link.wait_leader(WAIT_S, other_than=first) != first
+        assert complete(link.until(lambda: not simulated.state.power[first], WAIT_S))
+        assert complete(link.wait_leader(WAIT_S, other_than=first)) != first
 
         # Switch the other two nodes off as well. The command line can still start a node.
         for node in {1, 2, 3} - {first}:
             output_of("fault", "kill", str(node), on=demo)
         assert "powered on" in output_of("fault", "start", str(first), on=demo)
-        assert link.run(lambda: simulated.state.power[first], WAIT_S)
+        assert complete(link.until(lambda: simulated.state.power[first], WAIT_S))
         assert "already on" in output_of("fault", "start", str(first), on=demo)
         assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
 
@@ -194,7 +195,7 @@ def test_identical_output_is_merged(demo, alive_count, prefix):
 
 def test_simulation_controls_require_the_secret(demo):
     with Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
+        complete(link.wait_leader(WAIT_S))
         boots = [node.boots for node in demo.world.nodes.values()]
     with Link("127.0.0.1", demo.cluster.collector_port, "demo", bytes(32)) as intruder:
         simulated = SimulationControl(intruder)
@@ -205,7 +206,7 @@ def test_simulation_controls_require_the_secret(demo):
 
     # The intruder's request had no effect: every node is on, and none has restarted.
     with Link.to(demo.cluster) as link:
-        assert link.run(lambda: link.client.subscription.state, WAIT_S)
+        assert complete(link.until(lambda: link.client.subscription.state, WAIT_S))
         assert all(link.client.subscription.state.power.values())
     assert [node.boots for node in demo.world.nodes.values()] == boots
 
@@ -230,10 +231,10 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
 def test_partition_with_a_dead_node_reports_each_node(demo):
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
-        assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
+        assert complete(link.until(lambda: simulated and len(link.client.nodes) == 3, WAIT_S))
 
         simulated.kill(3)
-        assert link.run(lambda: not simulated.state.power[3], WAIT_S)
+        assert complete(link.until(lambda: not simulated.state.power[3], WAIT_S))
 
     output = output_of("fault", "partition", "1", "/", "2", "3", on=demo, code=1)
     assert output.splitlines() == [

@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.running_demo import DemoError
 from raftnow.client.text.store_text import is_same
 from raftnow.firmware.store.kvstore import set_command
@@ -59,10 +60,13 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
         def try_to_set(key: str, value: float) -> bool:
             # Keep the person's connection to the broker alive.
             person.process()
-            return link.propose(None, set_command(key, value), REAL_WAIT_S).state == "committed"
+            return (
+                complete(link.propose(None, set_command(key, value), REAL_WAIT_S)).state
+                == "committed"
+            )
 
         def is_stored(key: str, value: float) -> bool:
-            store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values
+            store = complete(link.read(complete(link.wait_leader(REAL_WAIT_S)), REAL_WAIT_S)).values
             return store is not None and is_same(store.get(key), value)
 
         # Values that are written to the store appear on MQTT.

@@ -3,6 +3,7 @@
 import functools
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol import queries
 from raftnow.tools import build
 from tests.support.harness.waiting import WAIT_S
@@ -104,8 +105,8 @@ class Cluster:
 
     def reports(self):
         with Link.to(self.owner.cluster) as link:
-            link.wait_leader(WAIT_S)
-            return [link.query(node, queries.FIRMWARE, WAIT_S) for node in (1, 2, 3)]
+            complete(link.wait_leader(WAIT_S))
+            return [complete(link.query(node, queries.FIRMWARE, WAIT_S)) for node in (1, 2, 3)]
 
     def firmwares(self):
         """Return (digest, slot) of each node."""

@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.members import current_members
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.flasher.hardware import provision
@@ -70,7 +71,7 @@ def test_adopted_cluster_keeps_its_store_its_members_and_its_pushed_settings(tes
     assert [board.mac for board in testbed.cluster.boards] == [board.mac for board in old.boards]
     assert "4711" in testbed.run("get", "total")
     with testbed.link() as link:
-        assert current_members(link) == {1: VOTER, 2: VOTER, 3: VOTER}
+        assert complete(current_members(link)) == {1: VOTER, 2: VOTER, 3: VOTER}
 
 
 @pytest.mark.nightly

@@ -9,6 +9,7 @@ import pytest
 from raftnow.client.config.cluster_config import editing
 from raftnow.client.config.node_settings import json_for_board
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.members import current_members
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.flasher.hardware.serial import SerialBoard
@@ -40,7 +41,7 @@ def make_collector(testbed, *options, code=0):
 
 def members(testbed):
     with Link.to(testbed.cluster) as link:
-        return current_members(link)
+        return complete(current_members(link))
 
 
 @pytest.mark.parametrize(
@@ -56,7 +57,7 @@ def test_flash_ends_with_a_summary_of_the_cluster(tmp_path, count, nodes, tolera
     with usb_testbed(count, tmp_path) as testbed:
         output = testbed.run("flash", "--all", "--yes")
         with testbed.link() as link:
-            leader = link.wait_leader(WAIT_S)
+            leader = complete(link.wait_leader(WAIT_S))
 
     assert nodes in output
     assert f"The leader is node {leader}, as seen through node" in output
@@ -226,13 +227,16 @@ def test_station_collector_calls_the_cluster_to_its_channel_only_once(testbed, c
     make_collector(testbed, "--yes")
 
     with testbed.link() as link:
-        assert link.wait_leader(timeout_s=15)
+        assert complete(link.wait_leader(timeout_s=15))
         # Wait out the minimum pause of 10 s between two channel changes.
         idle(link, 11)
-        index = link.read(link.leader(), WAIT_S).applied_index
+        index = complete(link.read(link.leader(), WAIT_S)).applied_index
         testbed.boards.restart(str(collector))
         idle(link, 8)
-        assert link.read(link.wait_leader(timeout_s=1), WAIT_S).applied_index == index
+        assert (
+            complete(link.read(complete(link.wait_leader(timeout_s=1)), WAIT_S)).applied_index
+            == index
+        )
 
     # When it hears no node, `status` explains what the collector is doing.
     for node in "123":

@@ -17,6 +17,7 @@ import serial
 from mpremote.transport import TransportError
 
 from raftnow.client.config.cluster_config import ClusterConfig, editing
+from raftnow.client.connection.tasks import complete
 from raftnow.client.connection.transport import Transport
 from raftnow.client.errors import BoardError
 from raftnow.client.usb import ports
@@ -116,7 +117,7 @@ def test_flash_names_a_restart_that_follows_the_health_probe(owner, monkeypatch)
 
     def restart_and_ask(link):
         owner.usb_host.usb["board3"].press_reset()
-        link.wait(3)
+        complete(link.sleep(3))
         return ask_for_apps(link)
 
     monkeypatch.setattr(summary, "_ask_for_apps", restart_and_ask)
@@ -137,11 +138,11 @@ def test_new_board_may_restart_once_to_take_the_pushed_settings(owner, monkeypat
 
     def wait_and_ask(link):
         console = owner.usb_host.boards.log("board3")
-        assert link.run(lambda: console.read_bytes().count(b"node 3, up") == 2, 60)
-        link.wait(3)
+        assert complete(link.until(lambda: console.read_bytes().count(b"node 3, up") == 2, 60))
+        complete(link.sleep(3))
         if loses_power:
             new.press_reset()
-        link.wait(3)
+        complete(link.sleep(3))
         return ask_for_apps(link)
 
     monkeypatch.setattr(summary, "_ask_for_apps", wait_and_ask)

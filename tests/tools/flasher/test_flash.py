@@ -16,6 +16,7 @@ from serial.tools.list_ports_common import ListPortInfo
 from raftnow.client.config import cluster_config
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
@@ -124,7 +125,7 @@ def store_of(link, node):
 
 def roles(link):
     """Return {node id: role} according to the leader."""
-    reading = link.read(link.wait_leader(WAIT_S), WAIT_S, query=queries.MEMBERS)
+    reading = complete(link.read(complete(link.wait_leader(WAIT_S)), WAIT_S, query=queries.MEMBERS))
     return {member: role for member, _, role, _ in reading.values}
 
 
@@ -168,21 +169,24 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     with Link(
         cluster.collector_address, cluster.collector_port, cluster.name, cluster.secret
     ) as link:
-        leader = link.wait_leader(WAIT_S)
-        assert link.propose(leader, set_command(2, 34), timeout_s=WAIT_S).state == "committed"
+        leader = complete(link.wait_leader(WAIT_S))
+        assert (
+            complete(link.propose(leader, set_command(2, 34), timeout_s=WAIT_S)).state
+            == "committed"
+        )
 
         # Update a follower, and kill the command at step 6, in the middle of flashing.
         broken = next(name for name in voters if name != f"board{leader}")
         output = usb_host.run("update", *words, names=[broken], version=2, kill_at=6, code=KILLED)
         assert "writing MicroPython" in output
         assert boards.state(broken) == "off"
-        assert link.wait_leader(WAIT_S) == leader
+        assert complete(link.wait_leader(WAIT_S)) == leader
 
         # One run repairs that follower, and adds the fourth board.
         output = usb_host.run("flash", *words, names=[broken, newcomer], version=2)
         warned = re.findall(r"(\S+): warning: other nodes have a flashed app", output)
         assert warned == [usb_host.port(newcomer)]
-        assert link.run(lambda: store_of(link, 4).get("2") == 34, WAIT_S)
+        assert complete(link.until(lambda: store_of(link, 4).get("2") == 34, WAIT_S))
         assert roles(link)[4] == LEARNER
 
         # The leader must be updated last.
@@ -191,7 +195,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         assert sorted(updated_ids) == ["1", "2", "3"]
         assert updated_ids[-1] == str(leader)
         assert re.search(rf"transferring leadership to node \d from node {leader}", output)
-        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
+        assert complete(link.read(complete(link.wait_leader(WAIT_S)), WAIT_S)).values["2"] == 34
         assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
 
     # The updates have kept the frozen app of the voters. Node 4 was flashed without an app.
@@ -259,7 +263,9 @@ def test_wiped_board_rejoins_as_learner():
         names = [demo.board(node) for node in (1, 2, 3)]
         connected_ports = [Port(demo.boards.port(name)) for name in (*names, "collector")]
         with Link.to(demo.cluster) as link:
-            command = link.propose(link.wait_leader(WAIT_S), set_command(1, 7), WAIT_S)
+            command = complete(
+                link.propose(complete(link.wait_leader(WAIT_S)), set_command(1, 7), WAIT_S)
+            )
             assert command.state == "committed"
 
             with serial.SerialBoard(connected_ports[2].name) as board:
@@ -284,8 +290,8 @@ def test_wiped_board_rejoins_as_learner():
             # Flash the wiped board again.
             assert run_flash(file, connected_ports[2:3])
             assert ClusterConfig.load(file).boards[2].was_erased
-            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["1"] == 7
-            assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
+            assert complete(link.read(complete(link.wait_leader(WAIT_S)), WAIT_S)).values["1"] == 7
+            assert complete(link.until(lambda: roles(link)[3] == LEARNER, WAIT_S))
 
 
 # The steps at which a run can be killed: writes to the chip, and commands to the board.

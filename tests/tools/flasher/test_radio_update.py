@@ -5,6 +5,7 @@ import time
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.slots import Content, Refused, RemoteSlots
 from raftnow.firmware import versions
 from raftnow.firmware.store.kvstore import set_command
@@ -155,8 +156,8 @@ def test_passing_error_of_a_sensor_on_an_updated_node_stops_no_update(cluster, m
     def fill_with_glitch(slots, content, on_plan):
         fill(slots, content, on_plan)
         if slots.node == 2:
-            slots.link.propose(None, set_command("glitch", 1), WAIT_S)
-            slots.link.wait(2)
+            complete(slots.link.propose(None, set_command("glitch", 1), WAIT_S))
+            complete(slots.link.sleep(2))
 
     monkeypatch.setattr(RemoteSlots, "fill", fill_with_glitch)
     push(cluster, GLITCH)

@@ -14,6 +14,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import editing
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.store.kvstore import add_command
 from raftnow.tools import build
@@ -98,7 +99,9 @@ def state_of(owner):
     """Return the members, and the apps and the settings of each."""
     state = owner.state()
     with Link.to(owner.cluster) as link:
-        values = [settings.read_values(link, owner.cluster, node) for node in state["members"]]
+        values = [
+            complete(settings.read_values(link, owner.cluster, node)) for node in state["members"]
+        ]
     return state["members"], state["apps"], values
 
 
@@ -114,7 +117,7 @@ def test_update_loses_no_write_and_keeps_the_lock_the_app_and_the_settings(owner
     holders = set()
 
     def write():
-        command = link.propose(None, add_command("count", 1), WAIT_S)
+        command = complete(link.propose(None, add_command("count", 1), WAIT_S))
         outcomes.append(command.state)
 
     def pumping():

@@ -4,6 +4,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import editing
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.slots import Content, RemoteSlots
 from raftnow.firmware.node.update_requests import SECTOR
 from raftnow.tools.admin import status
@@ -79,7 +80,7 @@ def begin_an_update(cluster):
     """Leave a whole image in the idle slot, which no trial has seen."""
     start = partitions.SECOND_SLOT.address
     with Link.to(cluster.owner.cluster) as link:
-        link.wait_leader(10)
+        complete(link.wait_leader(10))
         image = cluster.flash_of(3)[start : start + 20 * SECTOR]
         RemoteSlots(link, 3).fill(Content.of(image), print)
 

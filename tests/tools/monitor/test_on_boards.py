@@ -8,6 +8,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.connection.tasks import complete
 from raftnow.client.observer.state import observe
 from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.report import UDP, USB
@@ -82,7 +83,7 @@ def test_beside_a_viewer_and_a_script_it_sees_health_and_causes_no_election(
     written = []
 
     with viewer(testbed.cluster) as model, testbed.link() as script:
-        script.wait_leader(WAIT_S)
+        complete(script.wait_leader(WAIT_S))
         leadership, boots = script.client.leader, testbed.boots()
         with running_monitor(testbed.file, file) as monitor:
             idle(script, 5)

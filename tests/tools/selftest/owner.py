@@ -8,6 +8,7 @@ from pathlib import Path
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import all_members
 from raftnow.client.protocol.requests import DONE
@@ -73,8 +74,8 @@ class Owner:
         self.run("flash", "--all", "--yes", "--app", self.app("flashed"), *words, names=names)
         with Link.to(self.cluster) as link:
             for key, value in VALUES.items():
-                assert link.propose(None, set_command(key, value), WAIT_S).state == DONE
-            admin.set_time(link, WAIT_S, time.time() + AHEAD_S)
+                assert complete(link.propose(None, set_command(key, value), WAIT_S)).state == DONE
+            complete(admin.set_time(link, WAIT_S, time.time() + AHEAD_S))
 
     def push(self, *names: str) -> None:
         """Push one app after the other, and wait until the last one's trial is over."""
@@ -89,9 +90,9 @@ class Owner:
     def state(self) -> dict:
         """Return all that a self-test must leave as it is."""
         with Link.to(self.cluster) as link:
-            members = all_members(link)
-            statuses = read_app_statuses(link, list(members))
-            values = backup.read(link)
+            members = complete(all_members(link))
+            statuses = complete(read_app_statuses(link, list(members)))
+            values = complete(backup.read(link))
         apps = {node: (app.name, app.running_app, app.before) for node, app in statuses.items()}
         return {"members": members, "apps": apps, "values": values}
 

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.usb.port_record import Port
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.flasher.hardware.serial import BoardError, CodeFailed, SerialBoard
@@ -74,7 +75,9 @@ def test_frames_are_counted_at_each_data_rate():
 
 def test_power_cut_during_a_measurement_preserves_the_journal():
     with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
-        command = link.propose(link.wait_leader(WAIT_S), set_command(2, 34), WAIT_S)
+        command = complete(
+            link.propose(complete(link.wait_leader(WAIT_S)), set_command(2, 34), WAIT_S)
+        )
         assert command.state == "committed"
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
@@ -84,7 +87,7 @@ def test_power_cut_during_a_measurement_preserves_the_journal():
 
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
-        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
+        assert complete(link.read(complete(link.wait_leader(WAIT_S)), WAIT_S)).values["2"] == 34
 
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(inspection.CODE.read_text())

@@ -50,7 +50,6 @@ class TimeSetter:
                 text = "the monitor has given the cluster this computer's time"
                 yield Observation(_SUBJECT, self._own_s, "clock", text)
             self._command = None
-            client.finished()  # Empties the client's queue of finished commands.
 
         if self._readings and all(reading.finished for reading in self._readings):
             answers = [reading.values for reading in self._readings if reading.state == DONE]

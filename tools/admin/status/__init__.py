@@ -10,6 +10,7 @@ import logging
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.tools.admin.fault_tolerance import fewest_fatal_failures
 from raftnow.tools.admin.status import checks
 from raftnow.tools.admin.status.facts import LISTEN_S, Facts, gather, without_link
@@ -34,7 +35,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     Raises:
         LinkError: The cluster is unreachable from this host.
     """
-    report = summarize(gather(cluster, seconds))
+    report = summarize(complete(gather(cluster, seconds)))
     for node in report["nodes"]:
         metrics = {name: getattr(node, name) for name in _LOGGED}
         _log.info("status: node %d %s, %s", node.id, node.probe_failure or "works", metrics)

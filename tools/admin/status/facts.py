@@ -186,7 +186,7 @@ class Facts(NamedTuple):
         return node_label(node_id, self.names.get(node_id))
 
 
-def gather(cluster: ClusterConfig, seconds: float) -> Facts:
+async def gather(cluster: ClusterConfig, seconds: float) -> Facts:
     """Listen to the nodes for about `seconds`, and then query them. Raises LinkError."""
     model = Model()
     # Maps the (node id, chip id) of each board to its latest HELLO.
@@ -202,27 +202,27 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
                 have_asked_to_join.add(received.message.src)
 
     with Link.to(cluster, on_frame) as link:
-        expected = _wait_for_reports(link, model, seconds)
+        expected = await _wait_for_reports(link, model, seconds)
         if not link.node_for_reads():
             # The link may have failed, rather than the leader.
-            _wait_for_collector(link)
-            if link.run(link.node_for_reads, 2 * REACHABLE_MS / 1000):
-                expected = _wait_for_reports(link, model, seconds)
+            await _wait_for_collector(link)
+            if await link.until(link.node_for_reads, 2 * REACHABLE_MS / 1000):
+                expected = await _wait_for_reports(link, model, seconds)
         everyone = {*expected, *link.client.nodes, *cluster.node_ids}
         removed = [node_id for node_id, role in expected.items() if role == REMOVED]
         optional = [*may_be_offline(link, expected), *(removed - link.client.nodes.keys())]
         probe = HealthProbe(link, everyone, optional, may_give_up=True)
-        probe.call(probe.results)
+        await probe.call(probe.results)
         heard_before_list = set(model.nodes)
         # A retired board can answer a stale read in a member's place.
-        member_lists = probe.ask(queries.MEMBERS, LINEARIZABLE)
+        member_lists = await probe.ask(queries.MEMBERS, LINEARIZABLE)
         listed = next(filter(None, member_lists.values()), ())
-        wear = probe.ask(queries.WEAR)
-        restarts = probe.ask(queries.RESTARTS)
-        firmware = probe.ask(queries.FIRMWARE)
-        settings = probe.ask(queries.SETTINGS_STATUS)
-        corruption = probe.ask(queries.CORRUPTION)
-        answer = None if probe.has_given_up else node_time.ask(link, corruption.keys())
+        wear = await probe.ask(queries.WEAR)
+        restarts = await probe.ask(queries.RESTARTS)
+        firmware = await probe.ask(queries.FIRMWARE)
+        settings = await probe.ask(queries.SETTINGS_STATUS)
+        corruption = await probe.ask(queries.CORRUPTION)
+        answer = None if probe.has_given_up else await node_time.ask(link, corruption.keys())
         time = node_time.describe(answer, cluster.timezone) if answer else None
 
         quorum_reads = probe.quorum_reads()
@@ -231,11 +231,11 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         if probe.has_given_up:
             of_leader: _LeaderFindings = {"is_store_unknown": True}
         else:
-            of_leader = _leader_findings(
+            of_leader = await _leader_findings(
                 link, cluster, probe.leader(), members, list(quorum_reads), general
             )
-            _measure_loss(link, model)
-            probe.call(quorum_reads)  # All this has taken a while.
+            await _measure_loss(link, model)
+            await probe.call(quorum_reads)  # All this has taken a while.
         leader = probe.leader()
         waiting = _waiting_to_join(cluster, listed, hellos) if leader else []
         # A push does not reach a removed board, which may even have answered in a member's place.
@@ -288,32 +288,32 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
     return facts
 
 
-def _wait_for_reports(link: Link, model: Model, seconds: float) -> dict[int, int]:
+async def _wait_for_reports(link: Link, model: Model, seconds: float) -> dict[int, int]:
     """Wait about `seconds` for a leader and each member's status report. Return {id: role}."""
-    link.wait_connected()
+    await link.wait_connected()
     end_ms = link.now_ms() + 1000 * seconds
-    link.run(link.leader, seconds)
-    expected = known_members(link)
+    await link.until(link.leader, seconds)
+    expected = await known_members(link)
 
     def have_all_reported() -> bool:
         # A node's uptime is known once its status report has arrived.
         reported = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
         return all(node in reported or role == REMOVED for node, role in expected.items())
 
-    link.run(have_all_reported, (end_ms - link.now_ms()) / 1000)
+    await link.until(have_all_reported, (end_ms - link.now_ms()) / 1000)
     if not link.client.nodes and link.diagnostics.connection_error():
         raise LinkError(link.diagnostics.connection_error())
     if model.copies:
         # Some frames are relayed. Listen a little longer, to see which node relays for which.
-        link.wait(RELAYS_S)
+        await link.sleep(RELAYS_S)
     return expected
 
 
-def _wait_for_collector(link: Link) -> None:
+async def _wait_for_collector(link: Link) -> None:
     """Wait for the collector's next response, which comes once per second."""
     subscription = link.client.subscription
     seen_ms = subscription.last_seen_ms
-    link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
+    await link.until(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
 
 
 def without_link(cluster: ClusterConfig, error: LinkError) -> Facts:
@@ -397,7 +397,7 @@ def _why_unused(route: Route, cluster: ClusterConfig) -> str:
     )
 
 
-def _leader_findings(
+async def _leader_findings(
     link: Link,
     cluster: ClusterConfig,
     leader: int | None,
@@ -410,24 +410,24 @@ def _leader_findings(
         return found
 
     if cluster.gateway:
-        report = link.query(leader, home_assistant.GATEWAY_STATUS, PART_S)
+        report = await link.query(leader, home_assistant.GATEWAY_STATUS, PART_S)
         found["gateway"] = home_assistant.describe(cluster, report)
         found["is_gateway_unknown"] = report is None
     # The model learns the store's size, its locks and its ephemeral keys.
-    if link.read(link.node_for_reads() or leader, STORE_S, STALE).state != DONE:
+    if (await link.read(link.node_for_reads() or leader, STORE_S, STALE)).state != DONE:
         found["is_store_unknown"] = True
 
     # If the leader can reach a member that this host has never seen, only the advice differs.
     away = *general.get("switched_off", ()), *general["may_be_offline"]
     explained = {leader, *link.client.nodes, *away}
     missing = [node for node, role in members.items() if role != REMOVED and node not in explained]
-    distant = ask_whom_leader_hears(link, missing)
+    distant = await ask_whom_leader_hears(link, missing)
     if distant is None:
         found["maybe_distant"] = missing
     found["out_of_host_range"] = sorted({leader, *(distant or ())} - link.client.nodes.keys())
 
     voters = [node_id for node_id in verified if members.get(node_id) == VOTER]
-    found["missing_links"] = pairs_out_of_range(link, voters) if len(voters) > 2 else []
+    found["missing_links"] = await pairs_out_of_range(link, voters) if len(voters) > 2 else []
     return found
 
 
@@ -490,7 +490,7 @@ def how_to_erase(adjective: str) -> str:
     return f"with only the {adjective} board on USB, erase it with {erase}"
 
 
-def _measure_loss(link: Link, model: Model) -> None:
+async def _measure_loss(link: Link, model: Model) -> None:
     """Listen for longer while many frames of a node seem lost, unless the USB link drops frames."""
     subscription = link.client.subscription
 
@@ -500,8 +500,8 @@ def _measure_loss(link: Link, model: Model) -> None:
         return bool(subscription.dropped) or not is_high
 
     if not subscription.dropped and any(node.missed for node in model.nodes.values()):
-        _wait_for_collector(link)  # The link reports its count only once per second.
-    link.run(is_explained, LOSS_S)
+        await _wait_for_collector(link)  # The link reports its count only once per second.
+    await link.until(is_explained, LOSS_S)
 
 
 def combine(

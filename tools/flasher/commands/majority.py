@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection
 
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import heard_by_leader
 from raftnow.client.protocol import queries
@@ -33,7 +34,7 @@ def make_way(
     check()
     distant = require_all_voters(link, voters)
     await_trials(link, [each for each in voters if each not in (node, *distant)], on_progress)
-    leader = link.wait_leader(LEADER_S)
+    leader = complete(link.wait_leader(LEADER_S))
     # An updated voter is the best successor, because it need not restart again.
     updated_voters = [each for each in updated if each in voters]
     if node == leader:
@@ -57,7 +58,7 @@ def await_trials(link: Link, nodes: Collection[int], on_progress: Callable[[str]
         BoardError: A trial does not end.
     """
     for node in nodes:
-        report = link.query(node, queries.FIRMWARE, _REPORT_S)
+        report = complete(link.query(node, queries.FIRMWARE, _REPORT_S))
         if not (report and report.is_on_trial):
             continue
         label = link.client.label(node)
@@ -66,8 +67,8 @@ def await_trials(link: Link, nodes: Collection[int], on_progress: Callable[[str]
         while not report or report.is_on_trial:
             if link.monotonic_s() > end_s:
                 raise BoardError(f"the trial of {label} has not ended: switch it off and on")
-            link.wait(_REPORT_S)
-            report = link.query(node, queries.FIRMWARE, _REPORT_S)
+            complete(link.sleep(_REPORT_S))
+            report = complete(link.query(node, queries.FIRMWARE, _REPORT_S))
 
 
 def _transfer_leadership(
@@ -86,7 +87,7 @@ def _transfer_leadership(
     for node in dict.fromkeys(successors):
         on_progress(f"transferring leadership to node {node} from node {leader}")
         try:
-            return admin.transfer(link, node, LEADER_S)
+            return complete(admin.transfer(link, node, LEADER_S))
         except LinkError as error:
             on_progress(str(error))
         check()
@@ -104,9 +105,9 @@ def require_all_voters(link: Link, voters: list[int]) -> list[int]:
         return [node for node in voters if not is_in_range(link, node)]
 
     end_s = link.monotonic_s() + READ_S
-    while not link.run(lambda: not unheard_voters(), REACHABLE_MS / 1000):
+    while not complete(link.until(lambda: not unheard_voters(), REACHABLE_MS / 1000)):
         unheard = unheard_voters()
-        distant = heard_by_leader(link, unheard)
+        distant = complete(heard_by_leader(link, unheard))
         unreachable = [node for node in unheard if node not in distant]
         if not unreachable:
             return distant

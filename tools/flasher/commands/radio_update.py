@@ -17,6 +17,7 @@ from raftnow.client.config.cluster_config import (
     editing,
 )
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.members import MEMBERS_S, current_members, explain_silence
 from raftnow.client.operations.naming import resolve_node
 from raftnow.client.operations.slots import Content, Refused, RemoteSlots, Silent, Transfer
@@ -121,7 +122,7 @@ class _RadioUpdate:
         waiting.sort(key=lambda job: job.slots.node not in self._cluster.non_voters)
         with self._telling_how_to_undo():
             while waiting:
-                leader = link.wait_leader(LEADER_S)
+                leader = complete(link.wait_leader(LEADER_S))
                 job = next((job for job in waiting if job.slots.node != leader), waiting[0])
                 waiting.remove(job)
                 with self._leaving_out_on_failure(job.slots.node):
@@ -177,7 +178,7 @@ class _RadioUpdate:
         if COLLECTOR in names and COLLECTOR not in self._cluster.names.values():
             raise BoardError(f"the collector cannot be updated by radio: {_BY_USB}")
         try:
-            members = current_members(link)
+            members = complete(current_members(link))
         except LinkError:
             if link.client.other_versions:
                 raise BoardError(
@@ -185,7 +186,7 @@ class _RadioUpdate:
                 ) from None
             raise
         try:
-            nodes = {resolve_node(link, name) for name in names}
+            nodes = {complete(resolve_node(link, name)) for name in names}
         except ValueError as error:
             raise BoardError(str(error)) from None
         if strangers := nodes - members.keys():
@@ -203,12 +204,12 @@ class _RadioUpdate:
         jobs = []
         for node in nodes:
             self._await_waking(node)
-            reading = link.read(node, MEMBERS_S, STALE, queries.FIRMWARE)
+            reading = complete(link.read(node, MEMBERS_S, STALE, queries.FIRMWARE))
             may_sleep = node in self._cluster.non_voters
             if reading.values and reading.values.is_on_trial and not may_sleep:
                 # It is not confirmed, because nobody knows how its app ran before.
                 await_trials(link, [node], self._say_of_cluster)
-                reading = link.read(node, MEMBERS_S, STALE, queries.FIRMWARE)
+                reading = complete(link.read(node, MEMBERS_S, STALE, queries.FIRMWARE))
             with self._leaving_out_on_failure(node):
                 if job := self._examine(node, self._report_in(reading)):
                     jobs.append(job)
@@ -219,7 +220,7 @@ class _RadioUpdate:
             return reading.values
         if reading.boot is None:
             raise _Unfit(self._why_silent(reading.node))
-        refusal = self._link.query(reading.node, queries.UPDATE, MEMBERS_S)
+        refusal = complete(self._link.query(reading.node, queries.UPDATE, MEMBERS_S))
         if refusal:
             raise Refused(self._link.client.label(reading.node), refusal)
         raise _Unfit(f"has firmware from before the updates by radio: {_BY_USB}")
@@ -232,7 +233,9 @@ class _RadioUpdate:
         if node in self._cluster.non_voters:
             command = command_line("update --radio", link.client.names.get(node) or node)
             advice = f"it may be asleep. To wait until it wakes, run {command}"
-        return explain_silence(link, node, advice).removeprefix(link.client.label(node) + " ")
+        return complete(explain_silence(link, node, advice)).removeprefix(
+            link.client.label(node) + " "
+        )
 
     def _examine(self, node: int, report: FirmwareReport) -> _Job | None:
         """Return the node's job, or None if it has this firmware."""
@@ -303,7 +306,9 @@ class _RadioUpdate:
         self._say(node, "confirmed")
 
     def _make_way(self, node: int) -> None:
-        voters = [each for each, role in current_members(self._link).items() if role == VOTER]
+        voters = [
+            each for each, role in complete(current_members(self._link)).items() if role == VOTER
+        ]
         make_way(
             self._link, node, voters, self._updated, self._say_of_cluster, self._stop_after_crash
         )
@@ -325,8 +330,8 @@ class _RadioUpdate:
     def _check_gateway(self) -> bool:
         """Return whether the gateway works. If the leader is silent, repeat its last answer."""
         with contextlib.suppress(LinkError):
-            leader = self._link.wait_leader(MEMBERS_S)
-            if report := self._link.query(leader, GATEWAY_STATUS, MEMBERS_S):
+            leader = complete(self._link.wait_leader(MEMBERS_S))
+            if report := complete(self._link.query(leader, GATEWAY_STATUS, MEMBERS_S)):
                 self._has_gateway = report.kind == ACTIVE and report.number >= _STEADY_S
         return self._has_gateway
 

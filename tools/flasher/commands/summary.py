@@ -7,6 +7,7 @@ from typing import NamedTuple
 from raftnow.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.members import known_members
 from raftnow.client.protocol.mirror import Boot
 from raftnow.client.status.app_status import AppStatus
@@ -245,7 +246,7 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
 
 def _running_settings(link: Link, nodes: Iterable[int]) -> dict[int, int]:
     """Return {node: the number of its pushed settings, or 0} for those that answer."""
-    reports = settings.read_reports(link, nodes, NODES_SPEAK_MS / 1000)
+    reports = complete(settings.read_reports(link, nodes, NODES_SPEAK_MS / 1000))
     return {node: report.running for node, report in reports.items()}
 
 
@@ -257,10 +258,10 @@ def _has_taken_settings(link: Link, node: int, old_boot: Boot, old_settings: int
 
 
 def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
-    link.wait(NODES_SPEAK_MS / 1000)  # This link was idle while `status` used its own.
+    complete(link.sleep(NODES_SPEAK_MS / 1000))  # This link was idle while `status` used its own.
     since_ms = link.now_ms() - NODES_SPEAK_MS
     awake = [node for node, known in link.client.nodes.items() if known.last_seen_ms >= since_ms]
-    return {node: app for node, app in read_app_statuses(link, awake).items() if app}
+    return {node: app for node, app in complete(read_app_statuses(link, awake)).items() if app}
 
 
 def _is_unverified(node_id: int, seen: _Seen) -> bool:
@@ -286,12 +287,12 @@ def _wait_until_joined(link: Link, nodes: set[int]) -> None:
         joined = {node for node, seen in link.client.nodes.items() if seen.reported}
         return link.node_for_reads() is not None and nodes - {link.distant_leader()} <= joined
 
-    link.run(has_formed, _FORM_S)
+    complete(link.until(has_formed, _FORM_S))
 
 
 def _erased_majority(link: Link, cluster: ClusterConfig) -> set[int]:
     """Return the voters that have lost their identity, if the others are not a majority."""
-    voters = {node for node, role in known_members(link).items() if role == VOTER}
+    voters = {node for node, role in complete(known_members(link)).items() if role == VOTER}
     waiting = {node for node, seen in link.client.nodes.items() if not seen.boot.incarnation}
     if not voters and waiting >= cluster.node_ids:
         return waiting  # No node is left that could report the voters.

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.connection.tasks import complete
 from raftnow.client.operations.members import all_members, heard_by_leader
 from raftnow.client.protocol.mirror import Boot
 from raftnow.client.text.advice import command_line
@@ -163,12 +164,12 @@ def update_one_by_one(
         BoardError: A voter is unreachable, or a board did not come back. The remaining boards are
             unchanged, and the update can be run again.
     """
-    voters = [node for node, role in all_members(link).items() if role == VOTER]
+    voters = [node for node, role in complete(all_members(link)).items() if role == VOTER]
     waiting = list(boards)
     updated = []
     while waiting:
         require_all_voters(link, voters)
-        leader = link.wait_leader(LEADER_S)
+        leader = complete(link.wait_leader(LEADER_S))
         # Choose the leader's board only if no other board is left.
         board = next((board for board in waiting if board.node != leader), waiting[0])
         make_way(link, board.node, voters, updated, on_progress)
@@ -176,7 +177,7 @@ def update_one_by_one(
         # Record each node's current boot, and the leader's applied index. They show later whether
         # the updated node has restarted and caught up.
         boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
-        reading = link.read(link.wait_leader(LEADER_S), READ_S)
+        reading = complete(link.read(complete(link.wait_leader(LEADER_S)), READ_S))
         committed = None if reading.values is None else reading.applied_index
         node = board.install()
         waiting.remove(board)
@@ -184,7 +185,7 @@ def update_one_by_one(
         is_collector = not node
         if is_collector:
             on_progress("the collector restarts")
-            link.wait_leader(BACK_S)
+            complete(link.wait_leader(BACK_S))
             continue
         on_progress(f"{link.client.label(node)} restarts")
         outcome = _wait_until_back(
@@ -214,13 +215,13 @@ def _wait_until_back(
 
     end_s = link.monotonic_s() + BACK_S
     while link.monotonic_s() < end_s:
-        if link.run(is_back, READ_S):
+        if complete(link.until(is_back, READ_S)):
             if committed is None:
                 return "is back, but whether it has caught up was not checked"
             return "is back, and has caught up"
         if may_sleep:
             return "has started, but was not seen catching up: it may be asleep again"
-        if heard_by_leader(link, [node]) and not is_in_range(link, node):
+        if complete(heard_by_leader(link, [node])) and not is_in_range(link, node):
             return "is back, but out of this host's range"
     raise BoardError(
         f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining boards"

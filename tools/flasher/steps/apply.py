@@ -22,6 +22,7 @@ from raftnow.client.config.cluster_config import (
     editing,
 )
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.text.advice import command_line
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.firmware.config.collector import STATION
@@ -193,7 +194,7 @@ def remove_before(departure: Departure, cluster: ClusterConfig) -> None:
     """Remove a node that `must_leave_first`, while it still runs. Raises BoardError."""
     try:
         with Link.to(cluster) as link:
-            remove_member(link, departure.node, may_rejoin=True)
+            complete(remove_member(link, departure.node, may_rejoin=True))
     except LinkError as error:
         text = f"{departure.label} can leave only while the other voter is on: {error}"
         raise BoardError(text) from None
@@ -203,7 +204,7 @@ def remove_after(session: Session, departure: Departure) -> None:
     """Remove a node whose board has become the collector, and tell the user the result."""
     try:
         with Link.to(session.load(())) as link:
-            remove_member(link, departure.node)
+            complete(remove_member(link, departure.node))
     except LinkError:
         command = command_line("cluster remove", departure.node)
         session.say(f"once you reach the cluster, run {command}")

@@ -18,6 +18,7 @@ from raftnow.client.config.cluster_config import (
 )
 from raftnow.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations.members import heard_by_leader, read_members
 from raftnow.client.status.members import roles_of
@@ -120,14 +121,14 @@ def _listen_through(
 
 
 def _ask_for_members(link: Link) -> ClusterObservation:
-    link.wait_connected()
-    has_leader = link.run(link.node_for_reads, _ELECTION_S)
-    source, members = read_members(link)
+    complete(link.wait_connected())
+    has_leader = complete(link.until(link.node_for_reads, _ELECTION_S))
+    source, members = complete(read_members(link))
     roles = roles_of(members)
     is_leaders_list = source == link.leader()
     voters = frozenset(node for node, role in roles.items() if role == VOTER)
-    link.run(lambda: voters.issubset(link.client.nodes), NODES_SPEAK_MS / 1000)
-    distant = heard_by_leader(link, voters.difference(link.client.nodes))
+    complete(link.until(lambda: voters.issubset(link.client.nodes), NODES_SPEAK_MS / 1000))
+    distant = complete(heard_by_leader(link, voters.difference(link.client.nodes)))
     if leader := link.distant_leader():
         distant.append(leader)
     return ClusterObservation(
@@ -142,19 +143,19 @@ def _ask_for_members(link: Link) -> ClusterObservation:
 def _ask_for_the_rest(
     link: Link, cluster: ClusterConfig, observed: ClusterObservation
 ) -> ClusterObservation:
-    link.wait(NODES_SPEAK_MS / 1000)
+    complete(link.sleep(NODES_SPEAK_MS / 1000))
     try:
         if observed.has_leader:
-            observed = replace(observed, store=backup.take(link, cluster))
+            observed = replace(observed, store=complete(backup.take(link, cluster)))
         else:
-            copies = backup.take_from_each(link, cluster)
+            copies = complete(backup.take_from_each(link, cluster))
             observed = replace(
                 observed, store=backup.newest(copies.values()), compared=frozenset(copies)
             )
     except UserError as error:
         observed = replace(observed, error=str(error))
     nodes = set(link.client.nodes)
-    reports = settings.read_reports(link, sorted(nodes), settings.ANSWER_S)
+    reports = complete(settings.read_reports(link, sorted(nodes), settings.ANSWER_S))
     return replace(
         observed,
         running=observed.running | nodes,
@@ -181,9 +182,9 @@ def wait_for_survivors(
     with contextlib.suppress(LinkError), Link.to(observed.via or cluster) as link:
         end_s = link.monotonic_s() + _AT_ROUTER_S
         while expected - copies.keys() and not link.node_for_reads() and link.monotonic_s() < end_s:
-            link.wait(NODES_SPEAK_MS / 1000)
+            complete(link.sleep(NODES_SPEAK_MS / 1000))
             for node in link.client.nodes.keys() - copies.keys():
-                if copy := backup.take_from(link, cluster, node):
+                if copy := complete(backup.take_from(link, cluster, node)):
                     copies[node] = copy
         if link.client.nodes:
             # The nodes that have appeared may be a majority.
