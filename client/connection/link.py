@@ -6,12 +6,14 @@
 All that waits is a coroutine, and tasks.py says how to run one. The package `operations` has more.
 """
 
+import contextlib
+import copy
 import logging
 import math
 import os
 import socket
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Self
 
 from raftnow.client.config.cluster_config import ClusterConfig
@@ -124,6 +126,7 @@ class Link:
         self._clock = SimulationClock(clock_ms)
         self._polled_ms = self.now_ms()  # the time of the last poll
         self._has_called = False
+        self._guest: Link | None = None
         try:
             self.transport = Transport(self.client, self.now_ms, host, port, config, udp)
         except (OSError, UnicodeError) as error:
@@ -143,6 +146,35 @@ class Link:
             on_frame,
             cluster,
         )
+
+    @contextlib.contextmanager
+    def guest(
+        self, cluster: ClusterConfig, on_frame: Callable[[ReceivedFrame], object]
+    ) -> Iterator[Link]:
+        """Provide a link that knows as little as a new one, but takes no place at the collector.
+
+        Polling this link polls it too. The totals of lost frames and of crashes begin again.
+        """
+        guest = copy.copy(self)
+        guest.start_over(cluster, on_frame)
+        self.transport.count_anew()
+        self.client.share_with(guest.client)
+        self._guest = guest
+        try:
+            yield guest
+        finally:
+            self._guest = self.client.guest = None
+
+    def start_over(
+        self, cluster: ClusterConfig, on_frame: Callable[[ReceivedFrame], object]
+    ) -> None:
+        """Replace all that this link has learnt of the nodes, and keep its transport."""
+        self.config = cluster
+        self.listed_nodes = cluster.node_ids
+        self.client = Client(cluster.name, cluster.secret, os.urandom, cluster.names)
+        self.diagnostics = Diagnostics(self.client, self.transport, self.now_ms)
+        self._on_frame = on_frame
+        self._has_called = False
 
     def __enter__(self) -> Self:
         return self
@@ -179,8 +211,13 @@ class Link:
         self._clock.synchronize(self.client.subscription.state)
 
         self.transport.tick(began_ms)
-        self._call_nodes_if_leaderless(began_ms)
+        if self._guest:
+            self._guest.run_client(began_ms)
+        return self.run_client(began_ms)
 
+    def run_client(self, began_ms: int) -> list[ReceivedFrame | ReceivedReport]:
+        """Do the half of a poll that a `guest` needs too."""
+        self._call_nodes_if_leaderless(began_ms)
         self.client.tick(self.now_ms())
         self.transport.flush()
 

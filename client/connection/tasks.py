@@ -4,8 +4,8 @@
     Task(operation)            is stepped by whoever polls the link: for the viewer and the monitor
     LoopRunner.run(operation)  is awaited in asyncio: for `raftnow.connect()`, in loop_runner.py
 
-An operation is no task of asyncio, because it keeps the link's time, which stands still while a demo
-is paused. And so a command need not load asyncio.
+An operation is no task of asyncio, because it keeps the link's time, which stands still while a
+demo is paused. And so a command need not load asyncio.
 """
 
 from collections.abc import Coroutine, Generator
@@ -74,3 +74,8 @@ class Task:
             self.is_done = False
             wanted.link.transport.flush()  # The next poll may be a while away.
         return self.is_done
+
+    def cancel(self) -> None:
+        """End the operation, after its `finally` blocks."""
+        self.is_done = True
+        self._operation.close()

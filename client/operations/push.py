@@ -1,10 +1,10 @@
 """The transfer of an app or of settings by radio. The other side is firmware.apps.deploy."""
 
-from collections.abc import Collection
+import math
+from collections.abc import Collection, Mapping
 
+from raftnow.client.connection.link import Link
 from raftnow.client.protocol import queries
-from raftnow.client.protocol.client import Client
-from raftnow.client.protocol.requests import ReadRequest
 from raftnow.client.status.app_status import AppStatus
 from raftnow.client.text.advice import program
 from raftnow.client.text.node_names import node_names
@@ -18,7 +18,7 @@ AIRTIME_SHARE = 0.1
 # A push asks one node for its status after every ASK_EVERY chunks.
 ASK_EVERY = 4
 # A push waits this long if another client is deploying an app.
-BACK_OFF_MS = 500
+BACK_OFF_S = 0.5
 # Limits the rounds of retransmission. Even a poor radio link needs far fewer.
 ROUNDS_MAX = 200
 # A push tries this many times to reach a majority, because the radio may be busy for a while.
@@ -26,10 +26,10 @@ TRIES = 3
 
 
 class Push:
-    """The transfer of an app to a set of nodes. Call `step` until it returns True.
+    """The transfer of an app to a set of nodes.
 
     Args:
-        client: The client that sends the chunks.
+        link: Sends the chunks.
         number: The number that identifies the app.
         bundle: The app's files, packed.
         nodes: The ids of the target nodes.
@@ -45,7 +45,7 @@ class Push:
 
     def __init__(
         self,
-        client: Client,
+        link: Link,
         number: int,
         bundle: bytes,
         nodes: list[int],
@@ -57,35 +57,47 @@ class Push:
         self.holds: list[int] = []
         self.unreachable: list[int] = []
         self.problem = ""
-        self._client = client
+        self._link = link
+        self._client = link.client
         self._number = number
         self._bundle = bundle
         self._nodes = nodes
         self._node_count = len(nodes)
-        self._tries = 1
-        self._readings: list[ReadRequest[AppStatus]] = []
-        self._unsent_offsets: list[int] = []
         self._statuses: dict[int, AppStatus] = {}  # each node's latest answer
         self._rounds = 0
-        self._due_ms = 0
 
-    def step(self, now_ms: int) -> bool:
-        """Advance the transfer. Return True when it has succeeded or failed.
+    async def run(self, timeout_s: float = math.inf) -> bool:
+        """Send what the nodes lack, in rounds. Return False if `timeout_s` passes first.
 
-        Each round sends the missing chunks, asks all nodes for their status, and reads the answers.
+        Raises:
+            LinkError: If the collector does not respond.
         """
-        if self._unsent_offsets:
-            if now_ms >= self._due_ms:
-                self._send_chunk(now_ms)
-        elif not self._readings:
-            # No chunk is left to send, and the nodes have not been asked yet in this round.
-            self._readings = [
-                self._client.read(node, now_ms, STALE, queries.APP_STATUS) for node in self._nodes
-            ]
-        elif all(reading.finished for reading in self._readings):
-            is_over = self._take_answers(now_ms)
-            has_failed = bool(self.problem)
-            return is_over or has_failed
+        link = self._link
+        end_s = link.monotonic_s() + timeout_s
+        tries = 0
+        while link.monotonic_s() < end_s:
+            statuses = await link.query_all(self._nodes, queries.APP_STATUS, math.inf)
+            offsets = self._take_answers(statuses)
+            if self.problem:
+                return True
+            if offsets:
+                apps = [status.incoming_app for status in statuses.values() if status]
+                if self._rounds and self._number not in apps:
+                    await link.sleep(BACK_OFF_S)  # Probably another client is deploying.
+                await self._send_chunks(offsets)
+                self._rounds += 1
+            elif not self.unreachable or 2 * len(self.holds) > self._node_count:
+                return True
+            elif (tries := tries + 1) < TRIES:  # They may have missed the request.
+                self._nodes += self.unreachable
+                self.unreachable = []
+            else:
+                names = node_names(self.unreachable, count=0, names=self._client.names)
+                self.problem = (
+                    f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
+                    f" and there is no answer from {names}: check power and radio range"
+                )
+                return True
         return False
 
     def last_good_app(self, leader: int | None) -> int | None:
@@ -105,62 +117,35 @@ class Push:
         is_failing = any(status.error for status in statuses if status.running_app == current)
         return of_leader.before if is_failing else None
 
-    def _send_chunk(self, now_ms: int) -> None:
-        offset = self._unsent_offsets.pop(0)
-        length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
-        # Space the chunks so that they use only AIRTIME_SHARE of the channel's time.
-        airtime_ms = airtime_us(length, FAR) / 1000
-        self._due_ms = now_ms + airtime_ms / AIRTIME_SHARE
+    async def _send_chunks(self, offsets: list[int]) -> None:
+        link = self._link
+        for left, offset in zip(reversed(range(len(offsets))), offsets, strict=True):
+            length = self._client.send_app_chunk(self._number, self._bundle, offset, link.now_ms())
+            # The answer is not used here: viewers overhear it, and show the progress.
+            if left % ASK_EVERY == 0:
+                node = self._nodes[left // ASK_EVERY % len(self._nodes)]
+                self._client.read(node, link.now_ms(), STALE, queries.APP_STATUS)
+            if left:
+                await link.sleep(airtime_us(length, FAR) / 1e6 / AIRTIME_SHARE)
 
-        # Every ASK_EVERY chunks, ask another node for its status. The answer is not used here:
-        # viewers overhear it, and show the progress.
-        turn, rest = divmod(len(self._unsent_offsets), ASK_EVERY)
-        if rest == 0:
-            node = self._nodes[turn % len(self._nodes)]
-            self._client.read(node, now_ms, STALE, queries.APP_STATUS)
-
-    def _take_answers(self, now_ms: int) -> bool:
-        """Collect the chunks that the nodes still need. Return True when the transfer is over."""
-        needed_offsets = set()
-        is_first_round = self._rounds == 0
-        any_node_knows_app = False
+    def _take_answers(self, statuses: Mapping[int, AppStatus | None]) -> list[int]:
+        """Return the offsets of the chunks that the nodes still need."""
+        needed = set()
         self.holds = []
-        for reading in self._readings:
-            node = reading.node
-            status = reading.values
+        for node, status in statuses.items():
             if status is None:
                 self._drop_unreachable_node(node)
                 continue
-
             self._statuses[node] = status
-            if status.incoming_app == self._number:
-                any_node_knows_app = True
-                missing = status.missing
-            else:
-                # The node does not know of this app yet. Send only the first chunk, which announces
-                # the app. The node may then find that it already has the other chunks.
-                missing = {0}
-            needed_offsets |= missing
+            # A node that does not know of this app gets only the first chunk, which announces it.
+            # The node may then find that it already has the other chunks.
+            missing = status.missing if status.incoming_app == self._number else {0}
+            needed |= missing
             if missing:
                 self._check_can_finish(node, status)
             else:
                 self.holds.append(node)
-        self._readings = []  # Makes `step` ask the nodes again in the next round.
-
-        # A majority must hold the app. If every node that answered has it and that is still no
-        # majority, retry the unreachable nodes.
-        has_majority = 2 * len(self.holds) > self._node_count
-        if not needed_offsets and self.unreachable and not has_majority:
-            return self._retry_unreachable_nodes()
-
-        self._unsent_offsets = sorted(
-            offset for offset in needed_offsets if offset < len(self._bundle)
-        )
-        self._rounds += 1
-        if not is_first_round and not any_node_knows_app:
-            # The nodes have ignored the chunks, probably because another client is deploying.
-            self._due_ms = now_ms + BACK_OFF_MS
-        return not self._unsent_offsets
+        return sorted(offset for offset in needed if offset < len(self._bundle))
 
     def _check_can_finish(self, node: int, status: AppStatus) -> None:
         """Set `problem` if `node` cannot get its missing chunks.
@@ -186,17 +171,3 @@ class Push:
             self._node_count -= 1
         else:
             self.unreachable.append(node)
-
-    def _retry_unreachable_nodes(self) -> bool:
-        """Retry unreachable nodes, which may have missed the request. Return True to give up."""
-        if self._tries == TRIES:
-            missing_names = node_names(self.unreachable, count=0, names=self._client.names)
-            self.problem = (
-                f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
-                f" and there is no answer from {missing_names}: check power and radio range"
-            )
-            return True
-        self._tries += 1
-        self._nodes += self.unreachable
-        self.unreachable = []
-        return False

@@ -210,6 +210,14 @@ class Client:
         self._buf = bytearray(FRAME_MAX)
         self._outgoing: list[bytes] = []
         self._received: list[ReceivedFrame | ReceivedReport] = []
+        self.guest: Client | None = None  # See `share_with`.
+
+    def share_with(self, guest: Client) -> None:
+        """Let a new client use this one's subscription, until `self.guest` is cleared."""
+        guest.codec.src = self._draw_id((self.id,))
+        guest.subscription = self.subscription
+        guest._outgoing = self._outgoing  # The collector takes datagrams only in their order.
+        self.guest = guest
 
     @property
     def id(self) -> int:
@@ -249,8 +257,8 @@ class Client:
 
     def outgoing(self) -> list[bytes]:
         """Drain the datagrams to send to the collector, oldest first."""
-        datagrams = self._outgoing
-        self._outgoing = []
+        datagrams = self._outgoing.copy()
+        self._outgoing.clear()
         return datagrams
 
     def received(self) -> list[ReceivedFrame | ReceivedReport]:
@@ -285,7 +293,9 @@ class Client:
             for ticks_ms, line in self.subscription.simulators_content(data) or ():
                 self._received.append(ReceivedReport(now_ms, ticks_ms, line))
         for record in self.subscription.take(data, now_ms):
-            self._receive(record, now_ms)
+            self.receive(record, now_ms)
+            if self.guest:
+                self.guest.receive(record, now_ms)
 
     def submit_write(
         self, what: str, node: int | None, key: Key | int, values: Sequence[Value], now_ms: int
@@ -527,7 +537,7 @@ class Client:
         self._commands.on_handshake(node, epoch, now_ms)
         self._reads.on_handshake(node, now_ms)
 
-    def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:
+    def receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:
         """Decode and record one frame from the collector. Act on it unless it may be a replay."""
         ticks_ms, rssi, mac, frame = record
         self.frames += 1

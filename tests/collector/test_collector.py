@@ -63,7 +63,7 @@ def test_a_collector_is_found_without_an_address(demo, link):
     # A client of another cluster gets no answer.
     with Link("", demo.cluster.collector_port, "another cluster", demo.cluster.secret) as other:
         # `last_seen_ms` stays None until a collector accepts the subscription.
-        assert not other.run(lambda: other.client.subscription.last_seen_ms, 1)
+        assert not complete(other.until(lambda: other.client.subscription.last_seen_ms, 1))
 
 
 def test_nodes_follow_a_collector_whose_router_changes_channel(demo, link):

@@ -11,7 +11,7 @@ radio.py            reports link quality between the nodes
 backup.py           backs up and restores the store
 backup_record.py    holds the contents of a backup
 removal.py          removes a dead node from the cluster and its file
-upload.py           sends an app or settings to the nodes, and waits until they have it
+upload.py           checks, sends and activates an app, or sends settings
 firmware_trial.py   starts, judges and ends a trial of new firmware
 hidden_keys.py      finds the keys that a change would hide from Home Assistant
 settings.py         compares the nodes' settings with the cluster file, and changes them

@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Callable
+from typing import NamedTuple
 
 from raftnow.client.connection.link import LinkError
 from raftnow.client.connection.tasks import complete
@@ -29,6 +30,14 @@ _PAUSE_S = 0.5
 
 class TrialFailed(BoardError):
     """A node has not kept its new firmware."""
+
+
+class _Setback(NamedTuple):
+    """What stands against the new firmware."""
+
+    why: str
+    is_elsewhere: bool = False  # It shows in the rest of the cluster.
+    ends_trial_of: Boot | None = None  # The host's patience is over, so it restarts the node.
 
 
 class Trial:
@@ -75,24 +84,30 @@ class Trial:
         Raises:
             TrialFailed: It has not. The node is back on its old firmware, or the message says so.
         """
-        link, label = self._link, self._slots.label
-        began_s = link.monotonic_s()
+        end_s = self._link.monotonic_s() + RETURN_S
+        setback = self._judge(harm, end_s)
+        if setback is None:
+            return
+        if setback.ends_trial_of:
+            link = self._link
+            epoch = setback.ends_trial_of.epoch
+            link.client.admin_request(self._slots.node, ADMIN_RESTART, epoch, link.now_ms())
+        _, report = self._await_return(end_s)
+        raise TrialFailed(self._failure_text(setback, report))
+
+    def _judge(self, harm: Callable[[], str], end_s: float) -> _Setback | None:
+        """Watch the node until it is confirmed. Otherwise return what has stood against it last."""
+        began_s = self._link.monotonic_s()
         well_since_s = None
         longest_run_s = 0
-        why = "it never answered on the new one"
-        elsewhere = ""
-        is_ended = False
-        while (now_s := link.monotonic_s()) - began_s < RETURN_S:
+        setback = _Setback("it never answered on the new one")
+        while (now_s := self._link.monotonic_s()) < end_s:
             boot, report = self._report_after_restart()
             if report and report.slot == self._old_slot:
-                why = why if report.is_rolled_back else "it did not start the new one"
-                advice = self._see_logs(may_be_power=not is_ended)
-                if why == elsewhere:
-                    advice = f"See {command_line('logs')}"
-                raise TrialFailed(f"{label} runs its old firmware again, because {why}. {advice}")
+                break
             if boot is None:
                 well_since_s = None
-            elif not is_ended:
+            else:
                 app = self._read(queries.APP_STATUS, LINEARIZABLE).values
                 longest_run_s = max(longest_run_s, app.since_s if app else 0)
                 elsewhere = ""
@@ -104,22 +119,31 @@ class Trial:
                     if longest_run_s < self._needed_run_s():
                         problem = "its app did not keep running"
                     elif not (elsewhere := harm()) and not (problem := self._confirm()):
-                        return
-                why = problem or elsewhere or "it restarted during its trial"
-                patience_s = _PATIENCE_S if problem else _HARM_S
-                if (problem or elsewhere) and now_s - began_s > patience_s:
-                    link.client.admin_request(
-                        self._slots.node, ADMIN_RESTART, boot.epoch, link.now_ms()
-                    )
-                    is_ended = True
+                        return None
+                why = problem or elsewhere
+                setback = _Setback(why or "it restarted during its trial", bool(elsewhere))
+                if why and now_s - began_s > (_PATIENCE_S if problem else _HARM_S):
+                    return setback._replace(ends_trial_of=boot)
             self._pause()
-        if link.transport.silence_reason():
-            why = "this computer has lost its link"
-        raise TrialFailed(
-            f"{label} was not confirmed, because {why}. It should be back on its old firmware: if"
-            f" {command_line('status')} does not show that, switch it off and on."
-            f" {self._see_logs(may_be_power=False)}"
-        )
+        return setback
+
+    def _failure_text(self, setback: _Setback, report: FirmwareReport | None) -> str:
+        """Explain a failed trial. `report` is from the old firmware, if that has answered."""
+        label, why = self._slots.label, setback.why
+        if report is None:
+            if self._link.transport.silence_reason():
+                why = "this computer has lost its link"
+            return (
+                f"{label} was not confirmed, because {why}. It should be back on its old firmware:"
+                f" if {command_line('status')} does not show that, switch it off and on."
+                f" {self._see_logs(may_be_power=False)}"
+            )
+        advice = self._see_logs(may_be_power=not setback.ends_trial_of)
+        if not report.is_rolled_back:
+            why = "it did not start the new one"
+        elif setback.is_elsewhere:
+            advice = f"See {command_line('logs')}"
+        return f"{label} runs its old firmware again, because {why}. {advice}"
 
     def _see_logs(self, may_be_power: bool) -> str:
         node = self._slots.node
@@ -133,7 +157,9 @@ class Trial:
 
         Return whether it was seen on trial, and its report afterwards, or None without one.
         """
-        end_s = self._link.monotonic_s() + RETURN_S
+        return self._await_return(self._link.monotonic_s() + RETURN_S)
+
+    def _await_return(self, end_s: float) -> tuple[bool, FirmwareReport | None]:
         was_on_trial = False
         while self._link.monotonic_s() < end_s:
             _, report = self._report_after_restart()
@@ -218,7 +244,4 @@ class Trial:
         return reading
 
     def _pause(self) -> None:
-        try:
-            complete(self._link.sleep(_PAUSE_S))
-        except LinkError:
-            self._link.transport.wait_readable(_PAUSE_S)
+        complete(self._link.sleep(_PAUSE_S, is_patient=True))

@@ -87,8 +87,11 @@ async def remove_member(link: Link, node_id: int, may_rejoin: bool = False) -> N
     """
     if node_id in await current_members(link):
         await admin.request(link, ADMIN_REMOVE, node_id, _REMOVE_S)
-    if not await link.until(lambda: complete(all_members(link)).get(node_id) != VOTER, _REMOVE_S):
-        raise LinkError(f"node {node_id} is still a voter")
+    end_s = link.monotonic_s() + _REMOVE_S
+    while (await all_members(link)).get(node_id) == VOTER:
+        if link.monotonic_s() >= end_s:
+            raise LinkError(f"node {node_id} is still a voter")
+        await link.sleep(link.tick_s)
     # A leader may fail after it has accepted the request.
     if not may_rejoin and node_id in await current_members(link):
         raise LinkError(f"node {node_id} is still a member: try again")

@@ -11,10 +11,10 @@ from raftnow.client.connection.tasks import complete
 from raftnow.client.errors import UserError
 from raftnow.client.operations.members import current_members
 from raftnow.firmware.apps.restart_policy import OUTAGES, app_label, describe
+from raftnow.tools.admin.upload import deploy
 from raftnow.tools.app import files, packing
 from raftnow.tools.app.budget import Footprint
 from raftnow.tools.board_sim.app_node import AppNode
-from raftnow.tools.cli.apps import deploy
 from raftnow.tools.cli.common import progress
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.observer import Observer
@@ -153,7 +153,7 @@ class AppWatcher(Observer[AppNode]):
             self._say("names", names)
             self._said["push"] = ""
             if app != self._pushed:
-                self._push(app)
+                complete(self._push(app))
 
     def _check_fit(self, app: packing.PackedApp) -> None:
         """Raise UserError if these nodes cannot take `app`."""
@@ -167,21 +167,21 @@ class AppWatcher(Observer[AppNode]):
             if remark.is_warning:
                 progress(str(remark))
 
-    def _push(self, app: packing.PackedApp) -> None:
+    async def _push(self, app: packing.PackedApp) -> None:
         """Push `app` once there is a leader, unless a file is saved before that."""
         label = app_label(app.name, app.number)
         with Link.to(self._demo.cluster) as link:
             while self._pushed != app:
-                if not complete(link.until(link.leader, 4 * _POLL_S)):
+                if not await link.until(link.leader, 4 * _POLL_S):
                     self._say("push", f"not pushed yet: {label} waits for a leader")
-                while not complete(link.until(link.leader, _POLL_S)):
+                while not await link.until(link.leader, _POLL_S):
                     if not self._is_still(self._checked):
                         self._checked = {}
                         return
                 try:
                     self._pushed = None
                     self._said["crash"] = ""
-                    deploy(link, app, complete(current_members(link)))
+                    await deploy(link, app, await current_members(link), progress)
                     self._pushed, self._number = app, app.number
                 except UserError:
                     if link.leader():

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.client.connection.link import Link
-from raftnow.host_ui.viewer.source.app_drop import AppDrop, AppLoader
+from raftnow.host_ui.viewer.source.app_drop import AppDrop, PushApp
 from raftnow.host_ui.viewer.source.feed import Feed
 
 RECORDINGS = Path("recordings")
@@ -15,13 +15,13 @@ class DemoHooks(NamedTuple):
     """What the demo does for its window.
 
     Attributes:
-        load: Packs an app that is dropped on the window.
+        push: Pushes an app that is dropped on the window.
         set_aside: Called with whether the window shows anything other than the demo.
         app_hint: What a save of the user's app does, if the demo watches its files.
         app_problems: Returns why the nodes do not run the saved files.
     """
 
-    load: AppLoader
+    push: PushApp
     set_aside: Callable[[bool], None]
     app_hint: str = ""
     app_problems: Callable[[], list[str]] = list
@@ -47,13 +47,13 @@ class LiveCluster:
         self.title = title
         self.demo = demo
         self.feed = Feed(link, recordings)
-        self.drop = AppDrop(link, demo.load, self.feed.note) if demo else None
+        self.drop = AppDrop(link, demo.push, self.feed.note) if demo else None
 
     def tick(self) -> None:
         """Process what the link has received, and continue the upload of a dropped app."""
         self.feed.tick(self.link.now_ms())
         if self.drop is not None:
-            self.drop.tick(self.link.now_ms())
+            self.drop.tick()
 
     def set_shown(self, is_shown: bool) -> None:
         """Note whether the window shows the cluster. A demo may stand still while it does not."""

@@ -89,7 +89,7 @@ def open_window(qapp, qtbot, tmp_path):
 
     def follow(demo, is_demo, hooks):
         link = links.enter_context(Link.to(demo.cluster))
-        defaults = DemoHooks(load=pytest.fail, set_aside=lambda _: None)
+        defaults = DemoHooks(push=pytest.fail, set_aside=lambda _: None)
         demo_hooks = defaults._replace(**hooks) if is_demo or hooks else None
         return LiveCluster(link, "raftnow", tmp_path / "recordings", demo_hooks)
 

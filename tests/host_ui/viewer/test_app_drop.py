@@ -12,8 +12,8 @@ from raftnow.client.observer.timeline.watch import Watch
 from raftnow.client.status.app_status import short_version
 from raftnow.firmware.apps.restart_policy import app_label
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
-from raftnow.tools.admin.upload import read_app_statuses
-from raftnow.tools.cli.view import load
+from raftnow.tools.admin.upload import push, read_app_statuses
+from raftnow.tools.app.packing import load
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import event_words, message_boxes, node_fact
 from tests.support.cli import output_of, run_cli
@@ -35,13 +35,14 @@ def drop(window, path):
 def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_path):
     app = tmp_path / "count.py"
     with Demo(3, file=tmp_path / "cluster.toml") as running:
-        window = open_window(running, load=load, is_demo=True)
+        window = open_window(running, push=push, is_demo=True)
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
         assert not window.panels.form.value.acceptDrops(), "it would paste the path"
 
         # An app with a syntax error is reported, and does not run.
         app.write_text("x = = 1\n")
         drop(window, app)
+        qtbot.waitUntil(lambda: message_boxes(window))
         assert "count.py, line 1: SyntaxError" in message_boxes(window)[0]
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
 
@@ -58,7 +59,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]
         version = node_fact(window, 1, "version")
-        assert f"sending count.py (version {version}) to 3 nodes" in texts
+        assert any(f"sending count.py (version {version}) to 3 nodes" in text for text in texts)
 
         # While the dropped app runs, no example in the menu has a check mark. Choosing an example
         # replaces the app.
@@ -71,31 +72,31 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
 
 @pytest.mark.costly
 @pytest.mark.parametrize("is_dropped_first", [False, True])
-def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
+def test_dropping_an_app_reports_a_missing_leader(is_dropped_first, tmp_path):
     """The quorum is lost either after the drop (`is_dropped_first`) or before it."""
     with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
         link = watching.link
-        texts = []
-        # The fake loader returns an app's name, bundle and number.
-        app_drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
+        errors = []
+        app = tmp_path / "a.py"
+        app.write_text("async def main(cluster):\n    pass\n")
+        app_drop = AppDrop(link, push, lambda text: None)
 
         def run(seconds):
             for _ in range(round(seconds / STEP_S)):
                 watching.poll()
-                app_drop.tick(link.now_ms())
+                app_drop.tick()
                 cluster.sleep(STEP_S)
 
         run(seconds=1)
         if is_dropped_first:
-            app_drop.take("a.py", watching.live.model)
+            app_drop.take(str(app), watching.live.model, errors.append)
         cluster.kill(1, 2)
-        run(seconds=6)
+        run(seconds=30 if is_dropped_first else 6)
+        if not is_dropped_first:
+            app_drop.take(str(app), watching.live.model, errors.append)
 
-        if is_dropped_first:
-            assert "not deployed" in texts[-1]
-        else:
-            with pytest.raises(ValueError, match="no leader"):
-                app_drop.take("a.py", watching.live.model)
+        (error,) = errors
+        assert "no leader" in error
 
 
 @pytest.mark.costly
@@ -107,42 +108,43 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
         Watch(cluster.cluster) as watching,
     ):
         texts = []
-        app_drop = AppDrop(watching.link, load, texts.append)
+        app_drop = AppDrop(watching.link, push, texts.append)
 
         def run(seconds):
             for _ in range(round(seconds / STEP_S)):
                 watching.poll()
-                app_drop.tick(watching.link.now_ms())
+                app_drop.tick()
                 cluster.sleep(STEP_S)
 
         run(seconds=5)
 
         # Both learners go silent just after the transfer begins, as they would in deep sleep.
-        app_drop.take(str(app), watching.live.model)
+        app_drop.take(str(app), watching.live.model, pytest.fail)
         cluster.kill(2, 3)
         run(seconds=20)
 
-        label = app_label("a.py", load(str(app)).number)
-        assert texts == [f"sending {label} to 3 nodes", f"starting {label} on all nodes"]
+        label = app_label("a.py", load(app, is_source=True).number)
+        assert texts[-1].startswith(f"sending {label} to 3 nodes")
+        assert cluster.nodes[1].apps.running_app == load(app, is_source=True).number
 
 
 @pytest.mark.costly
 def test_drops_that_fail_on_one_follower_keep_the_last_good_app(tmp_path):
     app = tmp_path / "a.py"
     with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
-        app_drop = AppDrop(watching.link, load, lambda text: None)
+        app_drop = AppDrop(watching.link, push, lambda text: None)
 
         def run(seconds):
             for _ in range(round(seconds / STEP_S)):
                 watching.poll()
-                app_drop.tick(watching.link.now_ms())
+                app_drop.tick()
                 cluster.sleep(STEP_S)
 
         def drop(line):
             app.write_text(f"async def main(cluster):\n    {line}\n")
-            app_drop.take(str(app), watching.live.model)
-            run(seconds=2)
-            return load(str(app)).number
+            app_drop.take(str(app), watching.live.model, pytest.fail)
+            run(seconds=3)
+            return load(app, is_source=True).number
 
         run(seconds=1)
         good = drop("pass")
@@ -158,7 +160,7 @@ def test_broken_push_is_named_and_degrades_the_header(open_window, qtbot, tmp_pa
     app = tmp_path / "bad.py"
     app.write_text("async def main(cluster):\n    print(1 // (3 - cluster.node.id))\n")
     with Demo(3, file=tmp_path / "cluster.toml") as running:
-        window = open_window(running, load=load)
+        window = open_window(running, push=push)
         qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
 
         drop(window, app)
@@ -184,7 +186,7 @@ def test_rollback_is_named_before_and_after_its_commit(open_window, qtbot, tmp_p
         return any(words.startswith(start) for words in event_words(window))
 
     with Demo(3, app={"app": app.read_bytes()}, file=tmp_path / "cluster.toml") as running:
-        window = open_window(running, load=load)
+        window = open_window(running, push=push)
         qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
         drop(window, app)
         qtbot.waitUntil(lambda: has_event("The app is pushed"))
@@ -198,7 +200,7 @@ def test_rollback_is_named_before_and_after_its_commit(open_window, qtbot, tmp_p
 
 def test_dropped_web_link_deploys_nothing(open_window, qtbot):
     with DemoCluster(nodes=1) as cluster:
-        window = open_window(cluster, load=pytest.fail)
+        window = open_window(cluster, push=pytest.fail)
         qtbot.waitUntil(window.cluster.link.leader)
 
         drop(window, QUrl("https://example.org/page"))

@@ -1,5 +1,7 @@
 """The checks of a deployment run. `make mutants` covers checks that need a firmware bug."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from raftnow.client.status import home_assistant as gateway_status
@@ -102,7 +104,7 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 
 @pytest.mark.slow
 def test_status_that_promises_too_many_failures_is_detected(monkeypatch):
-    monkeypatch.setattr(status.facts, "pairs_out_of_range", lambda *_: [])
+    monkeypatch.setattr(status.facts, "pairs_out_of_range", AsyncMock(return_value=[]))
     results = (campaign.run(seed, 3, 5, only="row", profile="deployment") for seed in range(1, 30))
 
     violation = next(result["violation"] for result in results if not result["ok"])

@@ -2,7 +2,7 @@
 
 import random
 from functools import partial
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -87,7 +87,7 @@ def test_rebuild_with_an_incomplete_backup_is_detected(monkeypatch):
 
 
 def test_rebuild_that_restores_nothing_is_detected(monkeypatch):
-    monkeypatch.setattr(backup, "restore", lambda *_, **__: None)
+    monkeypatch.setattr(backup, "restore", AsyncMock())
 
     assert first_violation("lose_majority")["property"] == "lost write"
 

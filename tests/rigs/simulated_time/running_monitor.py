@@ -1,4 +1,4 @@
-"""Runs the monitor, with its `status`, in threads that follow simulated time."""
+"""Runs the monitor in threads that follow simulated time."""
 
 import contextlib
 import time

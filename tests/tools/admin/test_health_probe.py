@@ -35,16 +35,16 @@ class DelayedLink:
     def now_ms(self):
         return 1000 * self._now_s
 
-    def wait(self, seconds):
+    async def sleep(self, seconds):
         self._now_s += seconds
         for read in self._reads:
             if read.due_s <= self._now_s:
                 read.configure_mock(finished=True, state=DONE)
 
-    def run(self, is_over, seconds):
+    async def until(self, is_over, seconds):
         end_s = self._now_s + seconds
         while not is_over() and self._now_s < end_s:
-            self.wait(0.05)
+            await self.sleep(0.05)
 
 
 # Measured on virtual boards: under 0.2 s behind an idle node of 20, and over 1 s behind a busy

@@ -783,9 +783,9 @@ def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():
 def unanswered_corruption_check(monkeypatch):
     """Lose the answer of node 1 to the question whether its store has diverged."""
 
-    def query(link, node, question, *arguments):
+    async def query(link, node, question, *arguments):
         is_lost = node == 1 and question is queries.CORRUPTION
-        return None if is_lost else real_query(link, node, question, *arguments)
+        return None if is_lost else await real_query(link, node, question, *arguments)
 
     real_query = Link.query
     monkeypatch.setattr(Link, "query", query)

@@ -199,7 +199,7 @@ def test_simulation_controls_require_the_secret(demo):
         boots = [node.boots for node in demo.world.nodes.values()]
     with Link("127.0.0.1", demo.cluster.collector_port, "demo", bytes(32)) as intruder:
         simulated = SimulationControl(intruder)
-        intruder.run(lambda: intruder.client.subscription.denied, WAIT_S)
+        complete(intruder.until(lambda: intruder.client.subscription.denied, WAIT_S))
         simulated.kill(1)
 
         assert intruder.client.subscription.state is None

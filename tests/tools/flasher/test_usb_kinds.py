@@ -538,7 +538,7 @@ def test_status_ignores_only_the_restart_that_its_own_link_has_caused(
     def restart_and_measure(*arguments):
         for node in also_restarts:
             usb_host.usb[f"board{node}"].press_reset()
-        measure_loss(*arguments)
+        return measure_loss(*arguments)
 
     monkeypatch.setattr(facts, "_measure_loss", restart_and_measure)
 

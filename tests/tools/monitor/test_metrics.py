@@ -14,13 +14,13 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftnow.client.errors import UserError
+from raftnow.client.operations.confirmation import GAP_MS
 from raftnow.client.paths import ROOT
 from raftnow.client.status.app_status import AppStatus
 from raftnow.tools.admin import status
 from raftnow.tools.admin.monitor import monitor as monitor_module
 from raftnow.tools.admin.monitor.metrics import Metrics, serve
 from raftnow.tools.admin.monitor.monitor import CheckedStatus
-from raftnow.tools.admin.monitor.store_follower import GAP_MS
 from raftnow.tools.demo.demo import Demo
 from tests.rigs.network.ports import free_tcp_port
 from tests.rigs.simulated_time.running_monitor import running_monitor

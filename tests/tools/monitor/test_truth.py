@@ -13,6 +13,7 @@ from unittest.mock import ANY, Mock, patch
 
 import pytest
 
+from raftnow.client.operations.confirmation import GAP_MS
 from raftnow.client.text.store_text import contents
 from raftnow.firmware.store.kvstore import (
     KeyValueStore,
@@ -29,7 +30,7 @@ from raftnow.tools.sim.world import World
 from tests.support.demo_cluster import DemoCluster
 
 KEYS = "a", "b", "c"
-LATE_MS = store_follower.GAP_MS + 500  # A value may be shown for this long after it was replaced.
+LATE_MS = GAP_MS + 500  # A value may be shown for this long after it was replaced.
 JUMPS_MS = 5000, -5000, 7_200_000, -7_200_000, 9000 * DAY_MS, -9000 * DAY_MS
 HOLDER = b"""
 import asyncio

@@ -8,12 +8,13 @@ from raftnow.client.observer.state import observe
 from raftnow.client.observer.state.events import COMMIT
 from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.stores import Store
+from raftnow.client.operations.confirmation import GAP_MS
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.tools.admin.history.database import Writer
 from raftnow.tools.admin.monitor.agreement import Agreement
 from raftnow.tools.admin.monitor.crash_logs import CrashLogs
 from raftnow.tools.admin.monitor.event_finder import EventFinder, Observation
-from raftnow.tools.admin.monitor.store_follower import GAP_MS, Change, StoreFollower
+from raftnow.tools.admin.monitor.store_follower import Change, StoreFollower
 from raftnow.tools.admin.monitor.time_setter import TimeSetter
 
 
@@ -75,8 +76,9 @@ class ClusterFollower:
         if store:
             seen += finder.locks(store.lock_holders)
         leaders = dict(model.leaders)
-        if follower.leadership:  # It also knows a leader that is out of this host's range.
-            term, leader = follower.leadership
+        # A read also tells of a leader that is out of this host's range.
+        if leadership := follower.confirmation.leadership:
+            term, leader = leadership
             leaders[term] = leader
         seen += finder.leaders(leaders)
         seen += self._crash_logs.step(is_gap=store is None)

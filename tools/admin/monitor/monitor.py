@@ -8,6 +8,7 @@ It feeds frames to a bare Model. `Live` would keep a timeline, and believe a sim
 
 import contextlib
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable
@@ -15,6 +16,7 @@ from typing import NamedTuple
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link, LinkError, clock_ms
+from raftnow.client.connection.tasks import Task, complete
 from raftnow.client.errors import UserError
 from raftnow.client.text.store_text import Key, Value
 from raftnow.client.tracebacks import safe_traceback
@@ -75,6 +77,7 @@ class Monitor:
         self._values_until_ms = 0  # how long they are current
         self._failed_ms: dict[str, int] = {}  # when each node's app was last seen to have failed
         self._status: CheckedStatus | None = None
+        self._status_due_ms = math.inf  # until `run`
         self._told_status: CheckedStatus | None = None
         self._trouble = ""  # what `say` has got last
 
@@ -99,26 +102,22 @@ class Monitor:
 
     def run(self) -> None:
         """Follow the cluster until KeyboardInterrupt."""
-        threading.Thread(target=self._keep_checking_status, daemon=True).start()
+        self._status_due_ms = clock_ms()
         if self._messages:
             threading.Thread(target=self._keep_sending, daemon=True).start()
         try:
             while True:
+                cluster = None
                 try:
-                    self.follow(ClusterConfig.load(self._cluster_file))
+                    cluster = ClusterConfig.load(self._cluster_file)
+                    self.follow(cluster)
                 except UserError as error:  # For example, there is no network.
+                    if cluster and isinstance(error, LinkError):
+                        self._note_status(status.of_link_error(cluster, error))
                     self._note_trouble(f"{error}. Trying again")
                     self._wait_without_link()
         finally:
             self._save_messages(is_last=True)
-
-    def _keep_checking_status(self) -> None:
-        while True:
-            try:
-                self.check_status()
-            except Exception as error:  # The last report then ages, which raises an alert.
-                _log.warning("the monitor's status has failed: %s", safe_traceback(error))
-            time.sleep(STATUS_S)
 
     def _keep_sending(self) -> None:
         assert self._messages
@@ -126,13 +125,23 @@ class Monitor:
             self._messages.send_if_due()
             time.sleep(_SEND_S)
 
-    def check_status(self) -> None:
-        """Run `status`. It has a link of its own, because it checks a link's totals."""
-        cluster = ClusterConfig.load(self._cluster_file)
+    async def _check_status(self, link: Link) -> None:
+        began_ms = link.now_ms()
         try:
-            report = status.collect(cluster)
-        except LinkError as error:
-            report = status.of_link_error(cluster, error)
+            cluster = ClusterConfig.load(self._cluster_file)
+            try:
+                report = await status.check(cluster, beside=link)
+            except LinkError as error:
+                report = status.of_link_error(cluster, error)
+            # If this host has stalled meanwhile, its requests have timed out. Then it asks again.
+            if link.transport.listening_since_ms > began_ms:
+                return
+            self._note_status(report)
+        except Exception as error:  # The last report then ages, which raises an alert.
+            _log.warning("the monitor's status has failed: %s", safe_traceback(error))
+        self._status_due_ms = clock_ms() + 1000 * STATUS_S
+
+    def _note_status(self, report: Report) -> None:
         self._status = CheckedStatus(report, clock_ms())
 
     def _wait_without_link(self) -> None:
@@ -148,6 +157,7 @@ class Monitor:
         follower = ClusterFollower(cluster, self._file, self._sets_time)
         with contextlib.closing(follower):
             confirmed_ms = loaded_ms = clock_ms()
+            link, checking = follower.link, None
             try:
                 while True:
                     self._step(follower)
@@ -156,14 +166,21 @@ class Monitor:
                         confirmed_ms = now_ms
                     elif now_ms - confirmed_ms >= PATIENCE_MS:
                         confirmed_ms = now_ms
-                        if self._needs_new_link(follower.link, follower.silence_ms(), cluster):
+                        if self._needs_new_link(link, follower.silence_ms(), cluster):
                             return
                     if now_ms - loaded_ms >= _RELOAD_MS:
                         loaded_ms = now_ms
                         with contextlib.suppress(UserError):  # A typo must not stop the recording.
                             follower.finder.take_boards(ClusterConfig.load(self._cluster_file))
-                    time.sleep(POLL_S)
+                    if checking is None and now_ms >= self._status_due_ms:
+                        checking = Task(self._check_status(link))
+                    if checking is None:
+                        time.sleep(POLL_S)
+                    elif complete(link.until(checking.step, POLL_S, is_patient=True)):
+                        checking = None
             finally:
+                if checking:
+                    checking.cancel()
                 self._recorder.end_span()
 
     def _needs_new_link(self, link: Link, silence_ms: int, cluster: ClusterConfig) -> bool:

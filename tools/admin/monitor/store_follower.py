@@ -11,17 +11,11 @@ from raftnow.client.connection.link import Link
 from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.stores import Store
 from raftnow.client.observer.state.trace_checker import KEPT
-from raftnow.client.protocol import queries
-from raftnow.client.protocol.requests import DONE, ReadRequest
+from raftnow.client.operations.confirmation import GAP_MS, Confirmation
 from raftnow.client.text.store_text import Key, Value, commands_of, is_same
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.raft.wire.message import LINEARIZABLE
 from raftnow.tools.admin.history.database import SPAN_MS, Writer
 from raftnow.tools.admin.monitor.agreement import Agreement
-
-GAP_MS = 5000  # A longer time without a confirmation is a gap.
-_ASK_MS = 1000  # between two reads
-_ANSWER_MS = 2000  # After this long without an answer, another node is asked.
 
 
 class Change(NamedTuple):
@@ -76,24 +70,23 @@ class StoreFollower:
 
     Attributes:
         store: The newest store that is known to be true, or None.
-        confirmed_ms: `store` has all that was committed before this time, or None.
+        confirmation: Tells up to when `store` has all that was committed.
         had_gap: Whether that confirmation was too old when the last step began.
         commit_ms: {index: when its commit was overheard}. The caller adds to it.
-        leadership: (term, leader) according to the last read, or None.
     """
 
     def __init__(self, link: Link, model: Model, agreement: Agreement, bytes_max: int) -> None:
         self.store: Store | None = None
-        self.confirmed_ms: int | None = None
+        self.confirmation = Confirmation(link)
         self.had_gap = True
         self.commit_ms: dict[int, int] = {}
-        self.leadership: tuple[int, int] | None = None
-        self._link = link
         self._model = model
         self._agreement = agreement
         self._bytes_max = bytes_max
-        self._reading: ReadRequest[object] | None = None
-        self._failures = 0  # of reads; each makes the next go to another node
+
+    @property
+    def confirmed_ms(self) -> int | None:
+        return self.confirmation.confirmed_ms
 
     def is_confirmed(self, now_ms: int) -> bool:
         return self.confirmed_ms is not None and now_ms - self.confirmed_ms <= GAP_MS
@@ -103,7 +96,7 @@ class StoreFollower:
         before = self.store
         self.had_gap = not self.is_confirmed(now_ms)
         after = self._agreement.newest_store(before.index if before else -1) or before
-        self._confirm(after, now_ms)
+        self.confirmation.step(after.index if after else -1)
         if after is None or not self.is_confirmed(now_ms):
             self.commit_ms.clear()
             return []
@@ -124,24 +117,6 @@ class StoreFollower:
                 at_ms = self.commit_ms.get(store.index, now_ms)
                 yield Change(at_ms, store, {key: new.get(key) for key in keys}, may_skip)
             old = new
-
-    def _confirm(self, store: Store | None, now_ms: int) -> None:
-        """Compare `store` with the index of the last read, and begin the next read when due."""
-        client, reading = self._link.client, self._reading
-        if reading and reading.state == DONE:
-            self.leadership = reading.leadership
-            if store is not None and store.index >= reading.applied_index:
-                self.confirmed_ms = reading.started_ms
-            elif now_ms - reading.started_ms < GAP_MS:
-                return  # Under constant writes, the store might never reach a newer read's index.
-
-        if reading and now_ms - reading.started_ms < (_ASK_MS if reading.finished else _ANSWER_MS):
-            return
-        if node := self._link.node_for_reads(self._failures):
-            if reading and reading.state != DONE:
-                client.cancel(reading, now_ms)
-                self._failures += 1
-            self._reading = client.read(node, now_ms, LINEARIZABLE, queries.MEMBERS)
 
 
 def record(

@@ -1,19 +1,18 @@
 """--set-time: gives the cluster this host's time of day when no node has any."""
 
 import contextlib
-from collections.abc import Iterator
 
 from raftnow.client.config.time_of_day import NodeTime
-from raftnow.client.connection.link import Link
-from raftnow.client.protocol import queries
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.connection.tasks import Task
+from raftnow.client.operations import admin
 from raftnow.client.protocol.reads import REACHABLE_MS
-from raftnow.client.protocol.requests import DONE, Command, ReadRequest
-from raftnow.raft.wire.message import STALE
+from raftnow.tools.admin import node_time
 from raftnow.tools.admin.history import clock
 from raftnow.tools.admin.history.database import Fact, Writer
 from raftnow.tools.admin.monitor.event_finder import Observation
 
-ASK_MS = 10_000
+ASK_S = 10
 _SUBJECT = "time_of_day"  # Its fact is the Unix time, in s, that a monitor has set last.
 # Two times that differ by less are the same. A request or an answer may take this long.
 _CLOSE_S = 6
@@ -35,53 +34,49 @@ class TimeSetter:
         self._tried_s = self._own_s  # A command that has timed out may have set this time too.
         # This host's clock less the link's, at the start or when the time was last set.
         self._offset_ms = clock.wall_ms() - link.now_ms()
-        self._readings: list[ReadRequest[NodeTime | bool]] = []
-        self._asks_all = False  # One node is enough to ask, as long as it has a time.
-        self._ask_ms = 0
-        self._command: Command | None = None
+        self._events: list[Observation] = []
+        self._task = Task(self._run())
 
-    def step(self) -> Iterator[Observation]:
-        """Ask the nodes or set their time, if that is due. Yield the event once it is set."""
-        client, now_ms = self._link.client, self._link.now_ms()
-        if self._command and self._command.finished:
-            if self._command.state == DONE:
-                self._own_s = self._tried_s
-                self._offset_ms = clock.wall_ms() - now_ms
-                text = "the monitor has given the cluster this computer's time"
-                yield Observation(_SUBJECT, self._own_s, "clock", text)
-            self._command = None
+    def step(self) -> list[Observation]:
+        """Go on after a poll. Return the event once the time is set."""
+        self._task.step()
+        events, self._events = self._events, []
+        return events
 
-        if self._readings and all(reading.finished for reading in self._readings):
-            answers = [reading.values for reading in self._readings if reading.state == DONE]
-            self._readings = []
-            self._take(answers)
-        if not self._readings and not self._command and now_ms >= self._ask_ms:
-            self._ask(now_ms)
-
-    def _ask(self, now_ms: int) -> None:
-        client = self._link.client
-        seen_ms = {node: known.last_seen_ms for node, known in client.nodes.items()}
-        in_range = [node for node in seen_ms if now_ms - seen_ms[node] < REACHABLE_MS]
-        nodes = in_range if self._asks_all else in_range[:1]
-        self._readings = [client.read(node, now_ms, STALE, queries.TIME) for node in nodes]
-        if nodes:
-            self._ask_ms = now_ms + ASK_MS
-
-    def _take(self, answers: list[NodeTime | bool | None]) -> None:
-        times = [answer for answer in answers if isinstance(answer, NodeTime)]
-        if times:
-            must_set = all(self._is_our_error(time) for time in times)
-        else:
-            must_set = bool(answers) and self._asks_all
-        self._asks_all = not times
-
-        wall_ms = clock.wall_ms()
-        self.is_withholding = must_set and wall_ms < self._file.opened_end_ms - _AHEAD_MS
-        if must_set and not self.is_withholding:
+    async def _run(self) -> None:
+        link = self._link
+        asks_all = False  # One node is enough to ask, as long as it has a time.
+        while True:
+            await link.until(self._nodes_in_range, is_patient=True)
+            next_s = link.monotonic_s() + ASK_S
             # The clock may be in a year that nodes do not know, or they may just have gone.
-            with contextlib.suppress(ValueError):
-                self._command = self._link.client.set_time(wall_ms / 1000, self._link.now_ms())
-                self._tried_s = wall_ms // 1000
+            with contextlib.suppress(LinkError, ValueError):
+                answer = await node_time.ask(
+                    link, self._nodes_in_range()[: None if asks_all else 1]
+                )
+                if isinstance(answer, NodeTime):
+                    must_set, asks_all = self._is_our_error(answer), False
+                else:
+                    must_set, asks_all = asks_all and answer is not None, True
+                is_behind = clock.wall_ms() < self._file.opened_end_ms - _AHEAD_MS
+                self.is_withholding = must_set and is_behind
+                if must_set and not is_behind:
+                    await self._set()
+            await link.sleep(next_s - link.monotonic_s(), is_patient=True)
+
+    def _nodes_in_range(self) -> list[int]:
+        since_ms = self._link.now_ms() - REACHABLE_MS
+        nodes = self._link.client.nodes
+        return [node for node, known in nodes.items() if known.last_seen_ms > since_ms]
+
+    async def _set(self) -> None:
+        wall_ms = clock.wall_ms()
+        self._tried_s = wall_ms // 1000
+        await admin.set_time(self._link, _CLOSE_S, wall_ms / 1000)
+        self._own_s = self._tried_s
+        self._offset_ms = clock.wall_ms() - self._link.now_ms()
+        text = "the monitor has given the cluster this computer's time"
+        self._events.append(Observation(_SUBJECT, self._own_s, "clock", text))
 
     def _is_our_error(self, time: NodeTime) -> bool:
         """Return True if a monitor has set `time`, and this host's clock now knows better."""

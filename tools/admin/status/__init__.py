@@ -9,7 +9,7 @@ printing.py  formats the report as text
 import logging
 
 from raftnow.client.config.cluster_config import ClusterConfig
-from raftnow.client.connection.link import LinkError
+from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.connection.tasks import complete
 from raftnow.tools.admin.fault_tolerance import fewest_fatal_failures
 from raftnow.tools.admin.status import checks
@@ -26,16 +26,24 @@ _LOGGED = "member", "role", "uptime_s", "restarts", "lowest_free_kb", "leader_rs
 
 
 def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
+    """Block for `check`."""
+    return complete(check(cluster, seconds))
+
+
+async def check(
+    cluster: ClusterConfig, seconds: float = LISTEN_S, beside: Link | None = None
+) -> Report:
     """Collect the status of a cluster.
 
     Args:
         cluster: Its cluster file.
         seconds: How long to wait for every node to report.
+        beside: A link that the caller polls. Without one, this opens its own.
 
     Raises:
         LinkError: The cluster is unreachable from this host.
     """
-    report = summarize(complete(gather(cluster, seconds)))
+    report = summarize(await gather(cluster, seconds, beside))
     for node in report["nodes"]:
         metrics = {name: getattr(node, name) for name in _LOGGED}
         _log.info("status: node %d %s, %s", node.id, node.probe_failure or "works", metrics)

@@ -186,8 +186,8 @@ class Facts(NamedTuple):
         return node_label(node_id, self.names.get(node_id))
 
 
-async def gather(cluster: ClusterConfig, seconds: float) -> Facts:
-    """Listen to the nodes for about `seconds`, and then query them. Raises LinkError."""
+async def gather(cluster: ClusterConfig, seconds: float, beside: Link | None = None) -> Facts:
+    """Listen to the nodes for about `seconds`, and then query them. See `status.check`."""
     model = Model()
     # Maps the (node id, chip id) of each board to its latest HELLO.
     hellos: dict[tuple[int, int], Message] = {}
@@ -201,7 +201,7 @@ async def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             if received.message.state == LOST:
                 have_asked_to_join.add(received.message.src)
 
-    with Link.to(cluster, on_frame) as link:
+    with beside.guest(cluster, on_frame) if beside else Link.to(cluster, on_frame) as link:
         expected = await _wait_for_reports(link, model, seconds)
         if not link.node_for_reads():
             # The link may have failed, rather than the leader.

@@ -129,13 +129,13 @@ class Host:
         random_bytes = self._random.randbytes
         time = SimpleNamespace(monotonic=lambda: world.now_us / 1e6, time=self.unix_s)
 
-        def propose(
+        async def propose(
             host_link: link.Link, node: int | None, data: bytes, timeout_s: float
         ) -> Command:
             """Call the real `Link.propose`, and record the write in the world's history."""
             self.usb.check_cable()
             proposal = world.history.begin_proposal(FIRST_CLIENT_ID, data)
-            command = _CHANGE(host_link, node, data, timeout_s)
+            command = await _CHANGE(host_link, node, data, timeout_s)
             if command.state == DONE:
                 world.history.end_proposal(
                     proposal, COMMITTED, command.log_index, command.log_term, command.output
