@@ -125,8 +125,8 @@ class Push:
             if left % ASK_EVERY == 0:
                 node = self._nodes[left // ASK_EVERY % len(self._nodes)]
                 self._client.read(node, link.now_ms(), STALE, queries.APP_STATUS)
-            if left:
-                await link.sleep(airtime_us(length, FAR) / 1e6 / AIRTIME_SHARE)
+            # After the last chunk, this gives the nodes the time to write it.
+            await link.sleep(airtime_us(length, FAR) / 1e6 / AIRTIME_SHARE)
 
     def _take_answers(self, statuses: Mapping[int, AppStatus | None]) -> list[int]:
         """Return the offsets of the chunks that the nodes still need."""
