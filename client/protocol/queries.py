@@ -1,4 +1,4 @@
-"""What a client can ask every node, as in `link.query(leader, queries.MEMBERS, timeout_s)`.
+"""What a client can ask every node, as in `await link.query(leader, queries.MEMBERS, 5)`.
 
 Only a cluster with a gateway answers status.home_assistant.GATEWAY_STATUS, so it is not here.
 """

@@ -4,9 +4,12 @@ from struct import pack
 from typing import NamedTuple
 
 from raftnow.client.observer.state.model import Model
+from raftnow.client.observer.state.trace_checker import KEPT
 from raftnow.client.protocol.requests import DONE, STATE_REJECTED, Command
 from raftnow.client.protocol.requests import STATE_INDETERMINATE as UNKNOWN
 from raftnow.raft.wire.message import SESSION_COMMAND
+
+_ARRIVAL_MS = 1000  # By this long after its timeout, a write's last copy would show in a log.
 
 
 class WriteEnd(NamedTuple):
@@ -29,14 +32,18 @@ def end_of(write: Command, model: Model, known: WriteEnd | None) -> WriteEnd | N
     for index, term in copies:
         if model.is_committed(index, term):
             return _committed(index, model.refusals.get(index))
+    if known and known.is_committed:
+        return known
 
     # An entry whose frame this host has missed may be one more copy.
     later = range(write.after_index + 1, model.committed.last + 1)
-    if not all(model.entry(index, model.committed_term(index) or 0) for index in later):
-        return known
+    unchecked = later[-KEPT // 2 :] if known else later
+    if not all(model.entry(index, model.committed_term(index) or 0) for index in unchecked):
+        return None
     if not copies:
         text = "no leader has taken it: it is in no log, and has changed nothing"
-        return WriteEnd(STATE_REJECTED, text) if _are_all_logs_committed(model) else known
+        since_ms = write.started_ms + write.elapsed_ms + _ARRIVAL_MS
+        return WriteEnd(STATE_REJECTED, text) if _are_all_committed(model, since_ms) else known
     # Terms never decrease along a log, so an entry cannot follow a committed one of a later term.
     _, last_term = model.committed.runs[-1]
     if not all(model.is_overruled(index, term) or term < last_term for index, term in copies):
@@ -57,10 +64,10 @@ def _committed(index: int, refusal: str | None) -> WriteEnd:
     return WriteEnd(DONE, f"committed late, as entry {index}", True)
 
 
-def _are_all_logs_committed(model: Model) -> bool:
-    """Return True if all members are in view, and none has an entry that is not committed."""
+def _are_all_committed(model: Model, since_ms: int) -> bool:
+    """Return True if all members have been heard `since_ms`, and none has an uncommitted entry."""
     return model.members.keys() <= model.nodes.keys() and all(
-        not node.unreachable
+        node.last_seen_ms >= since_ms
         and node.log
         and model.is_committed(node.log.last, node.log.term_at(node.log.last) or 0)
         for node in model.nodes.values()

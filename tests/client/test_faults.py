@@ -168,10 +168,11 @@ import os, signal, sys
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.operations.faults import FaultInjector, parse
 from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.connection.tasks import complete
 with Link.to(ClusterConfig.load(sys.argv[1])) as link:
-    link.wait_leader(10)
+    complete(link.wait_leader(10))
     commands = FaultInjector(link.client).do(parse(sys.argv[2]), clock_ms())
-    link.run(lambda: commands[0].finished, 10)
+    complete(link.until(lambda: commands[0].finished, 10))
     print(commands[0].text, flush=True)
     os.kill(os.getpid(), signal.SIGKILL)
 """

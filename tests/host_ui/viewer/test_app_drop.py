@@ -12,6 +12,7 @@ from raftnow.client.observer.timeline.watch import Watch
 from raftnow.client.status.app_status import short_version
 from raftnow.firmware.apps.restart_policy import app_label
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
+from raftnow.tools.admin import upload
 from raftnow.tools.admin.upload import push, read_app_statuses
 from raftnow.tools.app.packing import load
 from raftnow.tools.demo.demo import Demo
@@ -20,6 +21,12 @@ from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 STEP_S = 0.05
+
+
+@pytest.fixture(autouse=True)
+def pushes_source(monkeypatch):
+    """A DemoCluster passes for boards, but its nodes cannot run bytecode."""
+    monkeypatch.setattr(upload, "load", lambda file, is_source: load(file, is_source=True))
 
 
 def drop(window, path):

@@ -346,7 +346,7 @@ class Experiment:
     def _check_push(self) -> tuple[Truth, dict[str, object]]:
         file = Path(self._demo.cluster.path).with_name("app.py")
         file.write_text(self._app(is_flashed=False))
-        with patch("raftnow.tools.cli.apps.load", lambda path, **_: load(path, is_source=True)):
+        with patch("raftnow.tools.admin.upload.load", lambda path, **_: load(path, is_source=True)):
             exit_code, output = self._run("app", "push", file)
         self.log.append(output)
         # A node that has not received the app, as far as the host can know, is no failure.

@@ -139,7 +139,7 @@ def test_broken_link_ends_the_values_and_never_looks_like_dead_nodes(demo, monit
 @pytest.mark.costly
 def test_verdict_ends_if_status_keeps_failing(monitor, monkeypatch):
     monkeypatch.setattr(monitor_module, "REPORT_MS", 3000)
-    monkeypatch.setattr(status, "collect", lambda cluster: 1 / 0)
+    monkeypatch.setattr(status, "check", lambda cluster, beside: 1 / 0)
 
     wait_until(lambda: verdict(monitor) == "unknown", WAIT_S)
 

@@ -39,8 +39,8 @@ from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import COMMITTED, LEADER, REMOVED
+from raftnow.tools.admin import upload
 from raftnow.tools.app import packing
-from raftnow.tools.cli import apps
 from raftnow.tools.flasher import installation
 from raftnow.tools.flasher.saved import decode_journal
 from raftnow.tools.sim.collector_radio import CollectorRadio
@@ -390,5 +390,5 @@ class ProvisioningHost(Host):
             *super()._replacements(),
             (ports, {"_system_ports": list}),
             (packing, {"load": load_source}),
-            (apps, {"load": load_source}),
+            (upload, {"load": load_source}),
         ]
