@@ -13,8 +13,8 @@ from threading import get_ident
 _ECB = 1
 _CBC = 2
 _BLOCK = 16
-_Buffer = bytes | bytearray | memoryview
-_Function = Callable[[_Buffer], bytes]
+type _Buffer = bytes | bytearray | memoryview
+type _Function = Callable[[_Buffer], bytes]
 
 
 @lru_cache(maxsize=256)

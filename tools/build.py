@@ -52,8 +52,8 @@ def __getattr__(name):
 """
 
 # The names that a module's constants are evaluated with, and their values.
-_Constants = dict[str, object]
-_Edit = tuple[ast.stmt | ast.expr, str]  # a part of a module, and the text that replaces it
+type _Constants = dict[str, object]
+type _Edit = tuple[ast.stmt | ast.expr, str]  # a part of a module, and the text that replaces it
 
 
 def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:

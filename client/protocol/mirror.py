@@ -14,7 +14,7 @@ from raftnow.firmware.store.encoding import (
 )
 
 # A range is a pair of encoded keys: (start, end). It includes the start, but not the end.
-KeyRange = tuple[bytes, bytes]
+type KeyRange = tuple[bytes, bytes]
 
 
 def key_range(key: str | None, prefix: str = "") -> KeyRange:

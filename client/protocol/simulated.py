@@ -32,7 +32,7 @@ EVERY_MS = 200
 # continues in real time.
 HOLDS_MS = 2500
 
-PartKind = Literal["lamp", "lights", "display", "button", "slider", "thermometer"]
+type PartKind = Literal["lamp", "lights", "display", "button", "slider", "thermometer"]
 INPUT_KINDS = ("button", "slider", "thermometer")
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from raftnow.client.text.printing import node_label, shell_words
 
-File = str | os.PathLike[str] | None
+type File = str | os.PathLike[str] | None
 
 REMEDIES_MAX = 4  # for one problem
 BULLET = "  - "  # begins the line of a remedy

@@ -24,7 +24,7 @@ _log = logging.getLogger(__name__)
 
 TIMER_MAX_MS = 2**31 - 1  # Qt's limit
 
-RunScenario = Callable[[str], ScenarioRun]
+type RunScenario = Callable[[str], ScenarioRun]
 
 
 def run(

@@ -16,7 +16,7 @@ class Expiring:
     end_s: float = field(compare=False)
 
 
-Values = dict[Key, Value | Expiring]
+type Values = dict[Key, Value | Expiring]
 
 
 class Backup(NamedTuple):

@@ -14,8 +14,8 @@ _READ_S = 1
 _ROUND_S = 0.3  # Even an idle voter sends a frame in this time.
 _ROUNDS = 4
 
-Pair = tuple[int, int]  # two node ids, the lower one first
-_Counts = dict[int, dict[int, int]]  # {receiver: {sender: frames received directly}}
+type Pair = tuple[int, int]  # two node ids, the lower one first
+type _Counts = dict[int, dict[int, int]]  # {receiver: {sender: frames received directly}}
 
 
 async def pairs_out_of_range(link: Link, voters: list[int]) -> list[Pair]:

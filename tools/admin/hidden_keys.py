@@ -16,7 +16,7 @@ from raftnow.tools.admin import backup
 if TYPE_CHECKING:
     from raftnow.firmware.config.gateway import EntityEntry
 
-Entries = dict[str, "EntityEntry"]
+type Entries = dict[str, EntityEntry]
 # Firmware that the cluster file does not record may be so old that it implies this entry.
 ALL_KEYS: Entries = {"*": {}}
 _ENTRIES = 'an entry for each key, or entities."*" = {} for all, under [gateway]'

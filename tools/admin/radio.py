@@ -37,8 +37,8 @@ SPARE_DB = 10
 AIRTIME_HIGH = 0.25
 SEPARATE_CHANNELS = (1, 6, 11)  # Wi-Fi channels that do not overlap.
 
-Neighbours = dict[int, Neighbour]  # by sender
-Names = Iterable[tuple[int, str]]  # (node id, name)
+type Neighbours = dict[int, Neighbour]  # by sender
+type Names = Iterable[tuple[int, str]]  # (node id, name)
 
 
 class Quality(NamedTuple):

@@ -27,7 +27,7 @@ class BuiltInFunction:
     address: int
 
 
-Constant = None | bool | int | float | str | bytes | BuiltInFunction | tuple["Constant", ...]
+type Constant = None | bool | int | float | str | bytes | BuiltInFunction | tuple[Constant, ...]
 
 
 class Code(NamedTuple):

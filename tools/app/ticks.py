@@ -17,7 +17,7 @@ ADVICE = (
     " subtract and compare them with `time.ticks_diff`, and add with `time.ticks_add`"
 )
 
-_Variable = tuple[ast.AST, str]  # (the function, module or class that owns it, its name)
+type _Variable = tuple[ast.AST, str]  # (the function, module or class that owns it, its name)
 
 
 class Ticks:

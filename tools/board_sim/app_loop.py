@@ -17,7 +17,7 @@ from raftnow.tools.board_sim.fake_chip import FakeChip
 # An app is scheduled at this interval, as in firmware.board.loop.
 STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
-AppCoroutine = Coroutine[object, None, object]
+type AppCoroutine = Coroutine[object, None, object]
 
 
 class Loop(asyncio.BaseEventLoop):

@@ -64,7 +64,7 @@ _SOCKET = {
     "TCP_NODELAY": 1,
 }
 _SELECT = {"POLLIN": 1, "POLLOUT": 4, "POLLERR": 8, "POLLHUP": 16}
-_Address = tuple[str | bytes, int]  # a host and a port
+type _Address = tuple[str | bytes, int]  # a host and a port
 
 
 def _do_nothing(*arguments: object, **options: object) -> None:

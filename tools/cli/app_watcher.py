@@ -20,7 +20,7 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.observer import Observer
 
 _POLL_S = 0.25
-_Stamps = dict[Path, tuple[int, int, int] | None]  # each file's (inode, mtime in ns, size)
+type _Stamps = dict[Path, tuple[int, int, int] | None]  # each file's (inode, mtime in ns, size)
 
 
 class AppWatcher(Observer[AppNode]):

@@ -32,7 +32,7 @@ DIGEST_BYTES = 32
 # A config has these settings too, beside those that `raftnow config push` compares.
 _FLASHED_SETTINGS = ("cluster", "channel", "link", "ssid", "password", "udp_port")
 
-Files = dict[str, bytes]  # {path on the board: data}
+type Files = dict[str, bytes]  # {path on the board: data}
 
 
 class BoardIdentity(NamedTuple):

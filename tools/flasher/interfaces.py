@@ -13,7 +13,7 @@ from raftnow.client.usb.port_record import Port
 from raftnow.client.usb.tap_protocol import Notice
 from raftnow.tools.image.images import Image, Kind
 
-Say = Callable[[str], object]
+type Say = Callable[[str], object]
 
 
 class Contents(enum.Enum):

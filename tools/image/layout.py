@@ -19,7 +19,7 @@ from raftnow.tools.image.bytecode import ONE_BYTE_INDEXES, Function
 BUSY_FUNCTIONS = pathlib.Path(__file__).with_name("busy_functions.txt")
 
 # {path of a module: names of its functions, such as "Driver.step"}
-BusyFunctions = Mapping[str, Collection[str]]
+type BusyFunctions = Mapping[str, Collection[str]]
 
 
 class BusyParts(NamedTuple):

@@ -7,7 +7,7 @@ from raftnow.client.status.app_status import short_version
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.metadata import ON_TRIAL
 
-Fields = tuple[int, ...]
+type Fields = tuple[int, ...]
 _FIELD_SIZE = 4
 _FIELD_COUNT = metadata.TURN + 1
 _PUSHED = (

@@ -9,8 +9,8 @@ import re
 from collections.abc import Callable, Iterable
 
 _WORD = re.compile(r"([a-z_]+)([:<>])(.*)", re.IGNORECASE)
-_Field = Callable[[str], object]
-_Test = Callable[[str, _Field], bool]
+type _Field = Callable[[str], object]
+type _Test = Callable[[str, _Field], bool]
 
 
 class FilterError(ValueError):

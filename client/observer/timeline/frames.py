@@ -56,7 +56,7 @@ NAMES = [
     "changes",
     "data",
 ]
-FieldValue = int | str | list[int] | None
+type FieldValue = int | str | list[int] | None
 
 
 class PaperMessage(NamedTuple):

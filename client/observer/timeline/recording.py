@@ -79,8 +79,8 @@ class _Frame:
 
 
 # A line does not name its class. Each class requires a field that no other has.
-_Record = Report | Note | Hardware | Loss | RequestDecision | HostLink | NodeBaseline
-Item = ReceivedFrame | _Record
+type _Record = Report | Note | Hardware | Loss | RequestDecision | HostLink | NodeBaseline
+type Item = ReceivedFrame | _Record
 # The field that holds the state of each kind of part.
 _PART_STATES = {"lamp": "level", "lights": "colours", "display": "rows"}
 _PART_STATES |= dict.fromkeys(INPUT_KINDS, "value")

@@ -46,7 +46,7 @@ SHARES = 60, 40
 WIDE_LOG_SHARES = 55, 45
 DRAWER_SHARES = 5600, 4400  # of the height, above the tabs of Details and from them on
 
-Buttons = dict[str, Callable[[], None]]
+type Buttons = dict[str, Callable[[], None]]
 
 
 class Host(Protocol):

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from raftnow.host_ui.presentation.scene import ring
 
-Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
+type Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
 # The space between two cards, at zoom 1. It grows with them, to leave room for the marks.
 _GAP = 22
 _ROOMY_GAP = 70

@@ -9,7 +9,7 @@ from PyQt6.QtGui import QPainter
 from raftnow.host_ui.presentation.cards import SceneNode
 from raftnow.host_ui.viewer.widgets.drawing import CENTRE, draw_box, draw_text, text_width
 
-Field = tuple[str, str]  # a key and its value
+type Field = tuple[str, str]  # a key and its value
 _GAP = 3
 _PADDING = 3
 _KEY_PX = 10

@@ -8,7 +8,7 @@ from PyQt6.QtWidgets import QMessageBox, QWidget
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
-Offers = Mapping[str, Callable[[], object]] | None
+type Offers = Mapping[str, Callable[[], object]] | None
 
 
 def confirm(parent: QWidget | None, title: str, question: str, verb: str) -> bool:

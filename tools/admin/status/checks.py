@@ -31,7 +31,7 @@ FULL_PERCENT = 95  # Above this share of its capacity, the store is about to rej
 _SEE_EACH_NODE = "follow the advice for each unreachable voter"
 
 # A check yields two strings for each problem: what is wrong, and what to do about it.
-Problems = Iterator[tuple[str, str]]
+type Problems = Iterator[tuple[str, str]]
 
 
 # The cluster

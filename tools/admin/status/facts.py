@@ -50,7 +50,7 @@ _LOSS_CLEAR = 0.15  # The measurement ends below this rate, which a few more fra
 
 UNREACHABLE = "unreachable"  # in place of a role
 
-AgreedSettings = dict[str, int]  # those that all nodes must agree on, by name
+type AgreedSettings = dict[str, int]  # those that all nodes must agree on, by name
 
 
 class Waiting(Problem):

@@ -15,7 +15,7 @@ from raftnow.tools.flasher.steps import apply, survey
 from raftnow.tools.flasher.steps.confirm import Consent, changes_of_entries
 from raftnow.tools.flasher.steps.prepare import Preparer
 
-Planner = Callable[[Survey, Options], Plan]
+type Planner = Callable[[Survey, Options], Plan]
 # A board's first image makes its files readable. They may call for a second, with another app, or
 # show that it must be erased. One more round is for a bootloader that contradicts MicroPython.
 _ROUNDS_MAX = 3
