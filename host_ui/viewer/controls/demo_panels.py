@@ -36,7 +36,7 @@ class DemoBanner(Banner):
         self._simulated = simulated = feed.simulated
         for signal in (topology.touched, topology.switched, topology.divided):
             signal.connect(self.note_obeyed)
-        topology.divided.connect(self._note_wall)
+        self._topology = topology
         self.menu = QMenu("Examples", self)
         self.choices = {}
         for name, example in EXAMPLES.items():
@@ -54,19 +54,17 @@ class DemoBanner(Banner):
     def note_obeyed(self) -> None:
         self._feed.obeyed_example = self.example
 
-    def _note_wall(self) -> None:
-        self._feed.has_built_wall = True
-
     def refresh(self) -> None:
         """Mark the example that the nodes report, and show its hint."""
         for name, action in self.choices.items():
             action.setChecked(name == self.example)
 
+        self._feed.has_had_wall |= bool(self._topology.scene.groups)
         if self.example is None or self._app_problems():
             self.show_text("")
             return
         if self.example == self._feed.obeyed_example:
-            is_due = not self._feed.has_built_wall and len(self._feed.timeline.model.nodes) > 1
+            is_due = not self._feed.has_had_wall and len(self._feed.timeline.model.nodes) > 1
             self.show_text(f"<b>{WALL}</b>" if is_due else "")
             return
         hint = EXAMPLES[self.example].hint if self.example in EXAMPLES else self._app_hint

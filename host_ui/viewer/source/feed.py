@@ -29,7 +29,7 @@ class Feed:
         may_inject: True once the user has agreed to inject faults on real boards.
         opens_session: Whether to open the client's session before its first write.
         obeyed_example: The example of the demo whose hint the user has followed.
-        has_built_wall: True once the user has dragged a wall in the demo.
+        has_had_wall: True once the demo has shown a partition.
     """
 
     def __init__(self, link: Link, recordings: Path) -> None:
@@ -40,7 +40,7 @@ class Feed:
         self.may_inject = False
         self.opens_session = False
         self.obeyed_example: str | None = None
-        self.has_built_wall = False
+        self.has_had_wall = False
         self._finished: deque[Command] = deque()
         link.client.on_finished = self._finished.append
         self._status = StatusMonitor(link, self.simulated)

@@ -131,7 +131,7 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
         run(seconds=20)
 
         label = app_label("a.py", load(app, is_source=True).number)
-        assert texts[-1].startswith(f"sending {label} to 3 nodes")
+        assert texts[-2].startswith(f"sending {label} to 3 nodes")
         assert cluster.nodes[1].apps.running_app == load(app, is_source=True).number
 
 

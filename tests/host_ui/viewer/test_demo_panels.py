@@ -69,6 +69,10 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
     assert not window.panels.output.isVisible()
     assert len(log_texts(window)[0]) == 2
 
+    wait_until_calm(window, qtbot)
+    cut_off(window, qtbot, leader)
+    qtbot.waitUntil(window.demo.isHidden)
+
 
 @pytest.mark.parametrize("how", ["button", "form"])
 @pytest.mark.costly
