@@ -6,14 +6,14 @@ if TYPE_CHECKING:
     from raftnow.firmware.config import Config
 
 
-def collect(config: Config) -> None:
+def collect(config: "Config") -> None:
     """Run this board as a collector. The import is here so that a node does not load that code."""
     from raftnow.collector.main import run
 
     run(config)
 
 
-def start() -> Started:
+def start() -> "Started":
     """Start a node or a collector. The import is here so that the supervisor catches its errors."""
     from raftnow.firmware.board.start import start
 
