@@ -73,15 +73,17 @@ def test_nodes_follow_a_collector_whose_router_changes_channel(demo, link):
         assert routed.client.subscription.channel == 1
 
         # After 2 s more on channel 1, the router moves to channel 6.
-        routed.wait(2)
+        complete(routed.sleep(2))
         demo.boards.move_router(6)
         client = routed.client
-        assert routed.run(lambda: client.subscription.channel == 6, WAIT_S)
+        assert complete(routed.until(lambda: client.subscription.channel == 6, WAIT_S))
 
         # When the collector hears a node again, the nodes have followed it to the new channel.
         moved_ms = clock_ms()
-        assert routed.run(
-            lambda: max(node.last_seen_ms for node in client.nodes.values()) > moved_ms, WAIT_S
+        assert complete(
+            routed.until(
+                lambda: max(node.last_seen_ms for node in client.nodes.values()) > moved_ms, WAIT_S
+            )
         )
         write(routed, 2)
     # The collector behind `link` runs its own access point, so it is free to follow the nodes.

@@ -1,7 +1,7 @@
 """The viewer shows an alarm if, and only if, a Raft invariant is violated."""
 
 import pytest
-from PyQt6.QtCore import QPoint, Qt
+from PyQt6.QtCore import QPoint, QPointF, Qt
 from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.firmware.store.kvstore import set_command
@@ -104,7 +104,9 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
         """
         qtbot.mouseMove(window.topology, QPoint(1, 1))
         window.model.nodes[1].app = evil
-        qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
+        card = window.topology.boxes[1]
+        title = card.center() - QPointF(0, card.height() / 4)  # A value has a tooltip of its own.
+        qtbot.mouseMove(window.topology, title.toPoint())
         return "elsewhere" in QToolTip.text()
 
     qtbot.waitUntil(hover)
