@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftnow.client.operations.push import Push
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.raft.wire.message import COMMITTED
@@ -12,6 +11,7 @@ from raftnow.tools.app.packing import pack
 from tests.rigs.bench.cluster import BenchCluster, longest_gap_ms
 from tests.rigs.bench.viewer import POLL_US, Viewer
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
+from tests.support.stepped_push import SteppedPush
 
 APP_BYTES = 8000
 
@@ -48,8 +48,10 @@ class Pusher:
         # The app is only a padded comment, with a number that makes each push different.
         source = (b"#%d" % self._count).ljust(APP_BYTES)
         app = pack({"app": source})
-        push = Push(client, app.number, app.bundle, list(world.nodes))
-        while not push.step(int(world.now_ms)):
+        push = SteppedPush(
+            client, lambda: int(world.now_ms), app.number, app.bundle, [*world.nodes]
+        )
+        while not push.step():
             yield
         if push.problem:
             raise RuntimeError(push.problem)
