@@ -63,7 +63,7 @@ def test_last_run_is_freed_after_an_outage_and_before_a_push(statement, tmp_path
         assert running.boots() == [1]
 
 
-@pytest.mark.parametrize("size", [300, 1500])
+@pytest.mark.parametrize("size", [100, 300, 700, 1500])
 def test_handler_of_an_app_that_has_filled_the_heap_causes_no_restart(size):
     fills = REFERENCES["pin handler"] + f"\n    while True: data.append(bytes({size}))"
     with one_board(KEEPS_DATA % fills) as running:
