@@ -18,8 +18,8 @@ _HEADINGS = Metric("metric", "measured", "model")
 _MARKS = {PASSED: "✓", FAILED: "✗", NOT_TESTED: "-"}
 _VIRTUAL = " of virtual boards\n\nIt says nothing about real boards, so please do not send it."
 _MODEL = (
-    "The model is a simulation of the same cluster, without frame loss. It is calibrated only"
-    " for the plain ESP32. A measurement that differs from the model does not fail the test."
+    "The model is a simulation of the same cluster, without frame loss. It is fitted to an"
+    " emulated ESP32. A measurement that differs from the model does not fail the test."
 )
 _BINS = 16
 _BIN_WIDTHS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500)

@@ -1,4 +1,4 @@
-"""The history file, whose tables docs/how-to/history.md describes. Times are Unix times in ms.
+"""The history file, whose tables docs/reference/formats.md describes. Times are Unix ms.
 
 A *span* is a period in which a quorum kept confirming the values. All other time is a gap, so a
 killed monitor has nothing to clean up. Each span begins with a copy of all values, and lasts at

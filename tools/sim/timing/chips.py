@@ -1,6 +1,6 @@
 """The chips of the timing model: their clocks, their flash, and its caches.
 
-docs/reference/benchmarks.md has the source of each number. Only the plain ESP32 is calibrated.
+docs/reference/benchmarks.md has the source of each number. None was compared with a real chip.
 """
 
 from typing import NamedTuple
