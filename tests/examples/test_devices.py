@@ -282,7 +282,7 @@ def test_recipes_have_the_code_of_the_guide():
     table = GUIDE.read_text().partition("| device |")[2].partition("\n\n")[0]
     tested = "\n".join(recipe.start + recipe.body for recipe in RECIPES.values())
 
-    calls = re.findall(r"`([^`]*\([^`]*)`", table)
+    calls = [code for code in re.findall(r"`([^`]*)`", table) if "(" in code]
 
     assert len(calls) >= 5
     assert [call for call in calls if call not in tested] == []

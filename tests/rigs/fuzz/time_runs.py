@@ -18,8 +18,8 @@ from raftnow.tools.sim.world import World
 
 _DAY_S = 86_400
 _DAYS = 12_000
-# docs/reference/app-environment.md states the next three bounds. The clock may lose `_HANDOVER_S` whenever
-# one node passes the time on to another.
+# docs/reference/app-environment.md states the next three bounds. The clock may lose
+# `_HANDOVER_S` whenever one node passes the time on to another.
 _HANDOVER_S = 0.3
 # If the time is set twice within this interval, either value may win.
 _CLOSE_S = 1
