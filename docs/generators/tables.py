@@ -82,7 +82,7 @@ def first_boards_tables() -> dict[str, str]:
     patterns = {
         "is the leader": led.LEADS,
         "follows a leader": led.FOLLOWS,
-        "campaigns": led.CAMPAIGNS,
+        "asks for votes": led.CAMPAIGNS,
         "has no leader, or is not a member": led.ALONE,
     }
     rows = []
@@ -269,8 +269,9 @@ def home_assistant_parts() -> dict[str, str]:
     sizes = _ram_results()["entities"]
     size_list = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
-        "An app has [less heap](../reference/app-environment.md#size) beside the gateway.\n"
-        f"Those numbers assume five entries under `entities`: {size_list}.\n"
+        "An app has less heap on a node that may be the gateway.\n"
+        "[The heap figures](../reference/app-environment.md#size) assume five entries under"
+        f" `entities`: {size_list}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
     return {"costs": costs}

@@ -87,5 +87,6 @@ def summary(rows: list[dict]) -> str:
     )
     link = "[a simulation](../reference/benchmarks.md#shared_channel)"
     return (
-        f"In {link} with {_WRITES_PER_S} writes a second in each, a channel bears **{figures}**.\n"
+        f"In {link} where each cluster writes {_WRITES_PER_S} times a second,"
+        f" one channel carries **{figures}**.\n"
     )
