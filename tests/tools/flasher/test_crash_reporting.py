@@ -43,7 +43,7 @@ STEP = "due_ms = self.driver.step()"
 # The length of an escaped frame depends on the secret, and so does the timing of the link.
 TIMES_AND_COUNTS = re.compile(
     r"^\d{4}-\S+ \S+ (\(\d+ times so far\) )?"
-    r"|[\d.]+ (bytes|frames|s ago|ms)|(, )?\d+ damaged records"
+    r"|[\d.]+ (bytes|frames|lost datagrams|s ago|ms)|(, )?\d+ damaged records"
     r"|'(uptime_s|lowest_free_kb|loss)': [\d.]+",
     re.MULTILINE,
 )
