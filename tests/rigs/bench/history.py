@@ -161,7 +161,7 @@ def week(writes: int) -> tuple[list[float], int, int]:
         assert done.returncode == 0, done.stderr
         recorded, skips = set(), 0
         for day in Path(folder).glob("*.json"):
-            for _, kind, _, value in json.loads(day.read_text()):
+            for _, kind, _, value, *_ in json.loads(day.read_text()):
                 if kind == queries.VALUE:
                     recorded.add(value)
                 elif kind == queries.SKIP:
