@@ -13,6 +13,7 @@ from unittest.mock import ANY, Mock, patch
 
 import pytest
 
+from raftnow.client.observer.state import observe, transitions
 from raftnow.client.operations.confirmation import GAP_MS
 from raftnow.client.text.store_text import contents
 from raftnow.firmware.store.kvstore import (
@@ -271,9 +272,16 @@ def test_that_check_fails_if_a_replayed_store_needs_no_digest(watch, monkeypatch
         play(watch, seed=0, seconds=120)
 
 
-def test_without_loss_each_change_is_kept_and_none_is_marked(watch):
+@pytest.mark.parametrize("unannounced", [0, 1])
+def test_without_loss_each_change_is_kept_and_none_is_marked(watch, monkeypatch, unannounced):
+    """Nodes may report the newest entry as applied while its commit is still `unannounced`."""
     truth = Truth(watch.demo)
     numbers = itertools.count()
+
+    def record_late(model, node, index, at_ms):
+        transitions.record_commit(model, node, index - unannounced, at_ms)
+
+    monkeypatch.setattr(observe, "record_commit", record_late)
 
     def write():
         if 10 <= (number := next(numbers)) < 60:

@@ -44,7 +44,9 @@ def stores_up_to(
     may_skip = first_index > before.index + 1
     changed_keys: set[str] = set()  # since the last store that was yielded
     for index in range(first_index, after.index + 1):
-        entry = model.entry(index, model.committed_term(index) or 0)
+        # Nodes may apply an entry before the leader announces its commit. The leader of the newest
+        # term has every committed entry (§5.4).
+        entry = model.entry(index, model.committed_term(index) or model.term or 0)
         if entry is None:
             may_skip = True
         for command in commands_of(*entry) if entry else ():
